@@ -190,7 +190,8 @@ impl Agent {
         }
 
         let boot_id = crate::identity::boot_id(&paths.secrets())?;
-        let description = NodeDescription { boot_id, labels, generic, ..executor::describe(&host) };
+        let devices = executor::cdi::registry(&host.cdi).all_devices();
+        let description = NodeDescription { boot_id, labels, generic, devices, ..executor::describe(&host) };
         let events = Arc::new(Events::default());
         let repairs = DriftReporter::new(identity.id, events.clone());
         let current_id = CurrentId { local: identity.id, managers: managers.clone() };

@@ -329,6 +329,7 @@ impl Session {
             volume_ids,
             anonymous_volume_owners: self.volumes.by_slot().into_keys().map(|(service, _)| service).collect(),
             project_mounts: self.containers.project_mounts(),
+            previews: self.volumes.previews(),
             handovers,
             replaced_volumes: self.volumes.replaced(),
             move_reports,

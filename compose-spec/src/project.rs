@@ -211,6 +211,27 @@ impl Project {
         }
     }
 
+    /// Gives each image that the project builds its generated name, also in the services that only run it. A build
+    /// then moves no tag that another stack uses.
+    pub fn rename_built_images(&mut self) {
+        let untagged = |image: &str| image.strip_suffix(":latest").unwrap_or(image).to_owned();
+        let mut builders = BTreeMap::new();
+        for (name, node) in self.services.iter_mut().filter(|(_, node)| node.get("build").is_some()) {
+            node.remove_path(&["build", "tags"]);
+            if let Some(image) = node.remove_path(&["image"]).as_ref().and_then(Node::as_str) {
+                builders.entry(untagged(image)).or_insert_with(|| name.clone());
+            }
+        }
+
+        let name_of = |(image, key): (String, String)| Some((image, self.image_name(self.service(&key)?)));
+        let renamed = BTreeMap::from_iter(builders.into_iter().filter_map(name_of));
+        for image in self.services.values_mut().filter_map(|node| node.get_mut("image")) {
+            if let Some(name) = image.as_str().and_then(|text| renamed.get(&untagged(text))) {
+                image.value = Value::String(name.clone());
+            }
+        }
+    }
+
     /// Returns the name that `up` and `compose build` generate for the image of a stack's service, if the stack
     /// generates another. Within the stack, both mean the same image.
     pub fn compose_image_name(&self, service: Service) -> Option<String> {

@@ -50,6 +50,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "node.proto",
         "network.proto",
         "backup.proto",
+        "orders.proto",
         "rebuild.proto",
         "image.proto",
         "log.proto",

@@ -91,13 +91,14 @@ impl Manager {
         let node_proxy = Arc::new(NodeProxy::new(store.clone()));
         let backups = backups.map(|proxies| Runner::new(store.clone(), node_proxy.clone(), proxies));
         let scheduled_backups = futures::future::OptionFuture::from(backups.clone().map(Runner::run));
+        let orders = futures::future::OptionFuture::from(backups.clone().map(crate::orders::run));
         let certificates = certificates::run(store.clone(), acks.clone(), acme.clone());
         let loops = leader::run(store.clone(), nodes.clone());
         let leader = tokio::spawn(async move {
             if safe_mode {
                 loops.await;
             } else {
-                tokio::join!(loops, certificates, scheduled_backups);
+                tokio::join!(loops, certificates, scheduled_backups, orders);
             }
         });
         let autolock = Autolock::start(store.clone(), unlock);

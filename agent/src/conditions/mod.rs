@@ -36,6 +36,21 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// A clone counts as gone once it has not tried to connect for this long.
 const CLONE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The time between two readings of the CDI files. A driver's service may write them after the daemon has started.
+const DEVICE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Keeps the node's CDI devices in its description. Runs until it is cancelled.
+pub async fn report_devices(node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(DEVICE_INTERVAL).await;
+        let host = node.host.clone();
+        let read = move || Ok(crate::executor::cdi::registry(&host.cdi).all_devices());
+        if let Ok(devices) = blocking("reading CDI files", read).await {
+            node.description.send_if_modified(|it| std::mem::replace(&mut it.devices, devices.clone()) != devices);
+        }
+    }
+}
+
 /// Measures the node and publishes the result in [`Node::conditions`].
 pub struct Monitor {
     node: Arc<Node>,

@@ -398,6 +398,8 @@ fn required_volumes(
             let is_own = is_replica && volume.owner.is_some();
             let existing = volumes.get(&volume.name).filter(|it| !(is_own && it.spec.is_plain()));
             super::confinement::confine_volume(stack, volume, existing)?;
+            let preview = record.spec.labels.get_key_value(model::preview::LABEL);
+            volume.spec.labels.extend(preview.map(|(key, stack)| (key.clone(), stack.clone())));
         } else {
             super::confinement::check_creator(&record.spec.labels, volume, volumes.get(&volume.name))?;
             volumes.resolve_driver(volume);

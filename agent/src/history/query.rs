@@ -50,7 +50,7 @@ impl Query {
     }
 
     fn may_read(&self, group: &Group) -> bool {
-        self.scope.any(|stack| group.labels.readers.iter().any(|reader| reader == stack))
+        self.scope.includes(None) || group.labels.readers.iter().any(|reader| self.scope.includes(Some(reader)))
     }
 
     fn sum(&self, period: &Period, includes: impl Fn(&Group) -> bool) -> MetricsPoint {

@@ -27,6 +27,7 @@ mod live_output;
 mod logs;
 mod networks;
 mod node;
+mod orders;
 mod port_forward;
 mod preflight;
 mod removed_logs;
@@ -144,9 +145,9 @@ impl NodeService {
 
     /// Checks that the client is an admin, or that the container is a task that is confined to one of its stacks.
     fn check_confined(&self, view: &crate::record::ContainerView) -> Result<(), Status> {
-        let Some(Scope(stacks)) = &self.deployer else { return Ok(()) };
+        let Some(scope) = &self.deployer else { return Ok(()) };
         let stack = view.spec.labels.get(model::confinement::CONFINED_LABEL);
-        if view.task.is_some() && stack.is_some_and(|stack| stacks.contains(stack)) {
+        if view.task.is_some() && stack.is_some_and(|stack| scope.includes(stack)) {
             return Ok(());
         }
 

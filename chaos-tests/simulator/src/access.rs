@@ -51,6 +51,7 @@ pub fn run(run: RunConfig) -> Result<(), String> {
                     created_at,
                     expires_at,
                     previous: Vec::new(),
+                    created_by: String::new(),
                 };
                 Command::CreateUser { user: Box::new(user), ca: Box::<UserCa>::default() }
             }

@@ -306,6 +306,19 @@ fn hostile_deployer_does_not_affect_other_stacks() {
 }
 
 #[test]
+fn previews_change_no_other_stack_and_leave_nothing() {
+    use simulator::mutant::tenants::Bug;
+
+    let run = |seed, mutant| simulator::tenants::previews::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(6, |seed| run(seed, None)));
+
+    for (bug, reason) in [(Bug::PreviewJoinsParent, "of other stacks"), (Bug::PreviewNeverEnds, "previews have left")] {
+        let mut failures = (0..10).filter_map(|seed| run(seed, Some(Mutant::Tenant(bug))));
+        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
+    }
+}
+
+#[test]
 fn revoked_and_expired_certificates_are_never_accepted() {
     let run = |seed, mutant| simulator::access::run(RunConfig { seed, nodes: None, mutant }).err();
     assert_eq!(parallel_filter_map(10, |seed| run(seed, None)).first(), None);

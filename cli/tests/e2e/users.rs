@@ -21,7 +21,7 @@ pub fn curl(node: &Node, bundle: &Path, path: &str, args: &[&str]) -> Command {
     curl_as_user(node.host_command("curl"), bundle, path, args)
 }
 
-fn curl_as_user(mut curl: Command, bundle: &Path, path: &str, args: &[&str]) -> Command {
+pub fn curl_as_user(mut curl: Command, bundle: &Path, path: &str, args: &[&str]) -> Command {
     curl.args(["-sSN", "--noproxy", "*", "--fail-with-body"]);
     for (flag, file) in [("--cacert", "ca.pem"), ("--cert", "cert.pem"), ("--key", "key.pem")] {
         curl.arg(flag).arg(bundle.join(file));

@@ -16,6 +16,7 @@ mod fields;
 mod file_objects;
 mod groups;
 mod hooks;
+mod image_updates;
 mod isolation;
 mod labels;
 mod mounts;
@@ -23,6 +24,7 @@ mod networks;
 mod policies;
 mod ports;
 mod pre_start;
+mod previews;
 mod probes;
 mod project_files;
 mod providers;
@@ -221,6 +223,7 @@ fn build_stack(
         networks::check_bridges(project, &stack, diagnostics);
         stack.external_networks.retain(|name| name != "host");
         labels::add_stack_namespace(&mut stack);
+        stack.previews = previews::read(project, &stack, diagnostics);
     } else {
         labels::add_to_resources(project, &mut stack);
     }
@@ -310,6 +313,7 @@ fn service_spec(
     routes::apply(project, &fields, stack, &mut spec, diagnostics);
     volume_policies::apply(project, service, &mut spec, diagnostics);
     setting_labels::apply(&fields, &mut spec, diagnostics);
+    image_updates::apply(project, service, &fields, &mut spec, diagnostics);
     schedule::check_dependencies(project, &fields, &spec, diagnostics);
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");

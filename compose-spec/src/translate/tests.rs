@@ -14,6 +14,7 @@ mod compose;
 mod content;
 mod endpoints;
 mod groups;
+mod previews;
 mod probes;
 mod project_files;
 mod routes;

@@ -249,6 +249,8 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/Plan",
     "orca.control.v1.Control/WatchAuditLog",
     "orca.control.v1.Control/ListReleases",
+    "orca.control.v1.Control/ListStacks",
+    "orca.daemon.v1.Daemon/GetMetrics",
     "orca.control.v1.Control/GetRelease",
     "orca.control.v1.Control/WaitRelease",
     "orca.control.v1.Control/ListServices",

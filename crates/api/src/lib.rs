@@ -105,6 +105,11 @@ pub mod wire {
             tonic::include_proto!("orca.network.v1");
         }
     }
+    pub mod orders {
+        pub mod v1 {
+            tonic::include_proto!("orca.orders.v1");
+        }
+    }
     pub mod backup {
         pub mod v1 {
             tonic::include_proto!("orca.backup.v1");
@@ -132,6 +137,7 @@ pub mod wire {
     }
 }
 
+pub use wire::orders::v1 as orders;
 pub use wire::store::v1 as store;
 pub use wire::{
     agent::v1 as agent, control::v1 as control, daemon::v1 as daemon, dispatcher::v1 as dispatcher, files::v1 as files,

@@ -102,6 +102,27 @@ pub fn raft_channel(address: SocketAddr, config: watch::Receiver<Option<Arc<Clie
     target.connect_with_connector_lazy(connector)
 }
 
+/// The time between two probes of a connection for volumes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Makes the reads and writes on a TCP socket fail if the other node stops responding. A read timeout would not do,
+/// because that node may wait for its disk for a long time.
+///
+/// # Errors
+/// Fails if the socket does not take the options.
+pub fn detect_silence(socket: impl std::os::fd::AsFd) -> io::Result<()> {
+    use rustix::net::sockopt;
+    #[cfg(target_os = "linux")]
+    const SILENCE_TIMEOUT_MS: u32 = 20_000;
+
+    sockopt::set_socket_keepalive(&socket, true)?;
+    sockopt::set_tcp_keepidle(&socket, PROBE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(&socket, PROBE_INTERVAL)?;
+    #[cfg(target_os = "linux")]
+    sockopt::set_tcp_user_timeout(&socket, SILENCE_TIMEOUT_MS)?;
+    Ok(())
+}
+
 /// Connects to the cluster port of `node` to copy volumes. Reads and writes fail if the node stops responding.
 ///
 /// # Errors
@@ -111,22 +132,12 @@ pub async fn connect_for_volumes(
     node: model::NodeId,
     identity: &Identity,
 ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
-    use rustix::net::sockopt;
-    const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-    #[cfg(target_os = "linux")]
-    const SILENCE_TIMEOUT_MS: u32 = 20_000;
-
     let mut config = identity.client_for_node(node).map_err(io::Error::other)?;
     config.alpn_protocols = vec![ALPN_VOLUME.to_vec()];
     let connect = async {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        // A read timeout would not do, because the other node may wait for its disk for a long time.
-        sockopt::set_socket_keepalive(&stream, true)?;
-        sockopt::set_tcp_keepidle(&stream, PROBE_INTERVAL)?;
-        sockopt::set_tcp_keepintvl(&stream, PROBE_INTERVAL)?;
-        #[cfg(target_os = "linux")]
-        sockopt::set_tcp_user_timeout(&stream, SILENCE_TIMEOUT_MS)?;
+        detect_silence(&stream)?;
         TlsConnector::from(Arc::new(config)).connect(ServerName::from(address.ip()), stream).await
     };
     tokio::time::timeout(2 * PROBE_INTERVAL, connect).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?

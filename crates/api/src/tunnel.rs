@@ -37,6 +37,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/Events",
     "/orca.node.v1.Node/ListContainers",
     "/orca.node.v1.Node/ListVolumes",
+    "/orca.node.v1.Node/RemoveVolume",
     "/orca.node.v1.Node/CheckVolumeMove",
     "/orca.node.v1.Node/CreateVolumeSnapshot",
     "/orca.node.v1.Node/ListVolumeSnapshots",
@@ -63,6 +64,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.image.v1.Images/GetRegistries",
     "/orca.image.v1.Builder/Build",
     "/orca.daemon.v1.Daemon/GetState",
+    "/orca.daemon.v1.Daemon/GetMetrics",
     "/orca.daemon.v1.Daemon/GetProjectAlerts",
     "/orca.daemon.v1.Daemon/GetUpgradeStatus",
     "/orca.daemon.v1.Daemon/Upgrade",
@@ -82,10 +84,12 @@ pub fn is_proxied(path: &str) -> bool {
     PROXIED_METHODS.contains(&path)
 }
 
-/// Returns whether a node serves the RPC at `path` in a tunnel. Only the leader itself orders backups, so those RPCs
-/// are not proxied.
+/// Returns whether a node serves the RPC at `path` in a tunnel. Only the leader itself orders backups and copies for
+/// previews, so those RPCs are not proxied.
 pub fn is_served(path: &str) -> bool {
-    is_proxied(path) || path.starts_with("/orca.backup.v1.NodeBackups/")
+    is_proxied(path)
+        || path.starts_with("/orca.backup.v1.NodeBackups/")
+        || path.starts_with("/orca.orders.v1.NodeOrders/")
 }
 
 /// Bridges a pair of gRPC streams to a byte stream. Returns the byte stream and a future that pumps the data. The

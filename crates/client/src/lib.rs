@@ -24,6 +24,7 @@ pub mod http_error;
 pub mod images;
 pub mod layers;
 pub mod log_mux;
+pub mod metrics;
 pub mod networks;
 pub mod nodes;
 pub mod one_off;

@@ -6,13 +6,13 @@ use api::client::Connection;
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::control::plan_request::Change;
 use api::control::{
-    GetReleaseRequest, ListReleasesRequest, ListServicesRequest, PlanRequest, PlanResponse, ReleaseSummary,
-    RollbackStackRequest,
+    GetReleaseRequest, ListReleasesRequest, ListServicesRequest, ListStacksRequest, PlanRequest, PlanResponse,
+    ReleaseSummary, RollbackStackRequest,
 };
 use api::image::{PinMode, PinRequest};
 use api::types::ReleaseStatus;
-use model::ServiceSpec;
 use model::confinement::is_own_image;
+use model::{Release, ServiceSpec, StackSummary};
 use oci::Reference;
 use tonic::{Code, Status};
 
@@ -53,6 +53,33 @@ pub async fn is_installed(client: &Connection, stack: &str) -> Result<bool, Stat
 async fn newest(client: &Connection, stack: &str) -> Result<Option<ReleaseSummary>, Status> {
     let request = ListReleasesRequest { stack: stack.to_owned() };
     Ok(client.control.clone().list_releases(request).await?.into_inner().releases.pop())
+}
+
+/// Describes the stacks that have releases, or only the one with this `name`.
+pub async fn summaries(client: &Connection, name: Option<&str>) -> Result<Vec<StackSummary>, Status> {
+    let request = ListStacksRequest { name: name.map(str::to_owned) };
+    let stacks = client.control.clone().list_stacks(request).await?.into_inner().stacks;
+    stacks.into_iter().map(|stack| Ok(stack.try_into()?)).collect()
+}
+
+/// Returns the release `number` of `stack`, or else its last one that has succeeded.
+///
+/// # Errors
+/// Fails if there is no such release, or if it has not succeeded.
+pub async fn successful(client: &Connection, stack: &str, number: Option<u64>) -> Result<Release, Status> {
+    let mut control = client.control.clone();
+    let all = control.list_releases(ListReleasesRequest { stack: stack.to_owned() }).await?.into_inner().releases;
+    let is_wanted =
+        |it: &&ReleaseSummary| it.status() == ReleaseStatus::Succeeded && number.is_none_or(|n| n == it.number);
+    let Some(found) = all.iter().rfind(is_wanted) else {
+        let which = number.map(|number| format!(" {number}")).unwrap_or_default();
+        return Err(Status::failed_precondition(format!(
+            "stack {stack} has no successful release{which}: see `orca stack history {stack}`"
+        )));
+    };
+
+    let release = control.get_release(GetReleaseRequest { stack: stack.to_owned(), number: found.number }).await?;
+    Ok(release.into_inner().try_into()?)
 }
 
 /// Returns the releases of a stack, oldest first. Retries while no manager responds.

@@ -1,7 +1,9 @@
 //! Grants and revokes access to the cluster's API, and finds the role of the connected user.
 
 use api::client::Connection;
-use api::control::{CreateUserRequest, CreateUserResponse, RenewUserRequest, RevokeUserRequest};
+use api::control::{
+    CreateUserRequest, CreateUserResponse, RenewUserRequest, RevokeUserRequest, RevokeUserResponse, UpdateUserRequest,
+};
 use api::daemon::GetDaemonRequest;
 use model::access::Role;
 use tonic::Status;
@@ -16,9 +18,14 @@ pub async fn renew(client: &mut Connection, request: RenewUserRequest) -> Result
     Ok(client.control.renew_user(request).await?.into_inner())
 }
 
-/// Revokes the user with this name, or `all` users. Returns their names.
-pub async fn revoke(client: &mut Connection, name: String, all: bool) -> Result<Vec<String>, Status> {
-    Ok(client.control.revoke_user(RevokeUserRequest { name, all }).await?.into_inner().revoked)
+/// Changes the role or the stacks of a user.
+pub async fn update(client: &mut Connection, request: UpdateUserRequest) -> Result<(), Status> {
+    client.control.update_user(request).await.map(drop)
+}
+
+/// Revokes the user with this name, or `all` users.
+pub async fn revoke(client: &mut Connection, name: String, all: bool) -> Result<RevokeUserResponse, Status> {
+    Ok(client.control.revoke_user(RevokeUserRequest { name, all }).await?.into_inner())
 }
 
 /// Returns whether the caller is an admin. A caller whose role is unknown counts as one.

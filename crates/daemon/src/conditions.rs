@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use agent::Agent;
-use agent::conditions::{Monitor, SAMPLE_INTERVAL, collect_images, reclaim_under_pressure};
+use agent::conditions::{Monitor, SAMPLE_INTERVAL, collect_images, reclaim_under_pressure, report_devices};
 use tokio::task::JoinSet;
 
 use crate::node::ClusterNode;
@@ -12,6 +12,7 @@ use crate::node::ClusterNode;
 /// Starts monitoring and, with `auto_prune`, garbage collection. Both stop when the result is dropped.
 pub fn spawn(agent: &Agent, cluster: Arc<ClusterNode>, data_dir: &Path, auto_prune: bool) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
+    tasks.spawn(report_devices(agent.node().clone()));
     if auto_prune {
         tasks.spawn(collect_images(agent.node().clone()));
         tasks.spawn(reclaim_under_pressure(agent.node().clone(), data_dir.to_owned()));

@@ -36,7 +36,7 @@ const COLLECTION_PAUSE: Duration = Duration::from_millis(100);
 pub struct Metrics {
     node: Arc<Node>,
     data_dir: PathBuf,
-    cluster: Arc<ClusterNode>,
+    pub cluster: Arc<ClusterNode>,
     collector: Arc<Mutex<Collector>>,
 }
 
@@ -70,7 +70,7 @@ impl Metrics {
 
     /// Returns the metrics as text, from a collection that started after this call began. Concurrent scrapes share one
     /// collection.
-    async fn text(self) -> Bytes {
+    pub async fn text(self) -> Bytes {
         let requested = Instant::now();
         let mut collector = self.collector.clone().lock_owned().await;
         match &collector.latest {

@@ -175,8 +175,9 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         Some(remote) => Some(remote.bind(agent.node()).await),
         None => None,
     };
+    let collector = Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone());
     if let Some(address) = metrics {
-        Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await;
+        collector.clone().serve(address).await;
     }
     let mut servers = Servers::default();
     let dispatcher = Server::builder().layer(cluster.manager_layer()).add_routes(Routes::default());
@@ -209,9 +210,10 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
     let audit = Recorder::new(&data_dir);
     let daemon_api =
-        DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx, trial.is_some(), audit.clone(), remote, source);
+        DaemonApi::new(program.clone(), collector, upgrade_tx, trial.is_some(), audit.clone(), remote, source);
     let proxied_routes =
         Routes::new(node.files_server()).add_service(node.networks_server()).add_service(node.backups_server());
+    let proxied_routes = proxied_routes.add_service(node.orders_server());
     let images = ImagesService::new(Arc::clone(agent.node()));
     let builder = BuilderService::new(images.clone()).into_server();
     let proxied_routes = proxied_routes.add_service(images.clone().into_server()).add_service(builder.clone());

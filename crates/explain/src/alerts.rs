@@ -151,6 +151,7 @@ fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
         Target::Service(service) | Target::Maintenance(service) | Target::Uncovered(service) => {
             alert.stack = service.spec.owning_stack().unwrap_or_default().into();
             alert.service.clone_from(&service.spec.name);
+            alert.text += &describe_commits(snapshot, &alert.stack);
             service.spec.placement.node.and_then(|id| snapshot.node(id))
         }
     };
@@ -161,6 +162,17 @@ fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
         alert.text.insert_str(0, &consequences(snapshot, node));
     }
     alert.on_node(node)
+}
+
+/// Names the commits of a stack's releases, each after a line break.
+fn describe_commits(snapshot: &Snapshot, stack: &str) -> String {
+    let Some(stack) = snapshot.stacks.get(stack) else { return String::new() };
+    let running = stack.source.as_ref().filter(|_| stack.source != stack.failed_source);
+    let commits = [("The failed release has", stack.failed_source.as_ref()), ("The stack runs", running)];
+    let describe = |(label, source): (&str, Option<&model::ReleaseSource>)| {
+        source.map(|source| format!("\n{label} commit {}: {}", source.short(), source.subject))
+    };
+    commits.into_iter().filter_map(describe).collect()
 }
 
 /// Describes what the loss of `node` means for its services and the quorum, in complete lines.

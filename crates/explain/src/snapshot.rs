@@ -36,6 +36,8 @@ pub struct Snapshot {
     pub networks: Arc<BTreeMap<NetworkId, Arc<Network>>>,
     /// By name.
     pub backup_targets: Arc<BTreeMap<String, BackupTarget>>,
+    /// The stacks that have releases, by name.
+    pub stacks: Arc<BTreeMap<String, model::StackSummary>>,
     pub state: ClusterState,
 }
 
@@ -141,6 +143,9 @@ impl Snapshot {
             Arc::make_mut(&mut self.backup_targets).insert(target.name.clone(), target.try_into()?);
         }
 
+        for stack in update.stacks {
+            Arc::make_mut(&mut self.stacks).insert(stack.name.clone(), stack.try_into()?);
+        }
         for network in update.networks {
             let network = Network::try_from(network)?;
             Arc::make_mut(&mut self.networks).insert(network.id, Arc::new(network));
@@ -166,6 +171,9 @@ impl Snapshot {
         }
         for id in parse_ids::<NetworkId>(&update.removed_networks)? {
             Arc::make_mut(&mut self.networks).remove(&id);
+        }
+        for name in &update.removed_stacks {
+            Arc::make_mut(&mut self.stacks).remove(name);
         }
         for host in &update.removed_certificates {
             Arc::make_mut(&mut self.certificates).remove(host);

@@ -25,7 +25,7 @@ pub(crate) mod dump_plan;
 pub(crate) mod dumps;
 mod guard;
 mod listing;
-mod nodes;
+pub(crate) mod nodes;
 mod old_versions;
 pub(crate) mod operations;
 mod password;
@@ -80,7 +80,7 @@ const TAKEOVER_DELAY: Duration = guard::CALL_TIMEOUT.saturating_mul(2);
 /// The handles that all operations share.
 pub(crate) struct Runner {
     pub(crate) store: Arc<Store>,
-    proxy: Arc<NodeProxy>,
+    pub(crate) proxy: Arc<NodeProxy>,
     http_proxies: http_client::Proxies,
     pub(crate) claims: Claims,
 }

@@ -1,6 +1,5 @@
 //! The leader's calls to nodes, whose responses are untrusted.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::body::Body;
 use tonic::{Status, Streaming};
-use tower::util::BoxCloneSyncService;
 
 use super::Runner;
 use super::session::Session;
@@ -41,12 +38,7 @@ fn client(runner: &Runner, node: NodeId) -> NodeBackupsClient<Transport> {
 
 /// Returns a channel to the services of `node`.
 pub fn transport(runner: &Runner, node: NodeId) -> Transport {
-    let proxy = runner.proxy.clone();
-    let service = tower::service_fn(move |request: http::Request<Body>| {
-        let proxy = proxy.clone();
-        async move { Ok::<_, Infallible>(proxy.call(node, request).await.unwrap_or_else(|status| status.into_http())) }
-    });
-    Transport::InProcess(BoxCloneSyncService::new(service))
+    runner.proxy.transport(node, None)
 }
 
 /// Waits for a node. An error loses its code, with which a node could make clients and managers retry.

@@ -5,11 +5,14 @@ use std::collections::BTreeSet;
 use api::backup::{CreateBackupRequest, RemoveBackupRequest, Selector};
 use api::rejected_setting::RejectedSetting;
 use model::access::Scope;
-use model::{Backup, BackupKind, BackupOwner, BackupPolicy, BackupRepository, Node, NodeId, ServiceSpec};
+use model::{Backup, BackupKind, BackupOwner, BackupPolicy, BackupRepository, Node, NodeId, RepositoryId, ServiceSpec};
 use tonic::Status;
 
-use super::sources::{self, Source};
-use crate::state::backups::StoredTarget;
+use super::records;
+use super::sources::{self, Item, Source};
+use crate::error::status::to_status;
+use crate::raft::store::id_source;
+use crate::state::backups::{BackupChange, StoredTarget};
 use crate::state::{Command, State};
 
 /// Looks up a target by name.
@@ -54,7 +57,7 @@ fn check_spec(state: &State, spec: &ServiceSpec) -> Result<(), Status> {
 
 /// Returns whether the caller is an admin, who has no scope, or a deployer of `stack`.
 pub fn owns(scope: Option<&Scope>, stack: Option<&String>) -> bool {
-    scope.is_none_or(|scope| stack.is_some_and(|stack| scope.0.contains(stack)))
+    scope.is_none_or(|scope| stack.is_some_and(|stack| scope.includes(stack)))
 }
 
 /// Checks that a deployer of `stack` may use `target`.
@@ -234,4 +237,22 @@ fn only_copy(
     copies.pop().ok_or_else(|| {
         Status::not_found(format!("no such volume: {name:.255}; only named local volumes can be backed up"))
     })
+}
+
+/// Finds the repositories of a manual backup. Also returns the changes that create the missing ones.
+pub fn manual_items(state: &State, set: Vec<Source>) -> Result<(Vec<Item>, Vec<BackupChange>), Status> {
+    let mut ids = id_source().map_err(|error| to_status(&error))?;
+    let mut items = Vec::new();
+    let mut changes = Vec::new();
+    for source in set {
+        let known = state.backups.all().find(|it| source.matches(it)).map(|it| it.id);
+        let repository = known.unwrap_or_else(|| RepositoryId::from_random(ids.next_id()));
+        if known.is_none() {
+            let new = records::new_repository(state, &source, repository);
+            records::check_new_repository(&state.backups, &new).map_err(Status::resource_exhausted)?;
+            changes.push(BackupChange::PutRepository(Box::new(new)));
+        }
+        items.push(Item { repository, source, kind: BackupKind::Manual });
+    }
+    Ok((items, changes))
 }

@@ -190,6 +190,7 @@ fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
             && placement.unmet(other).is_none()
             && placement.supports_platform(other)
             && service.unmet_grant(other).is_none()
+            && !service.is_kept_off(placement, other)
     };
     !state.has_left(node)
         && (task.is_tied_to_node() || state.runs_at_most_once(service) || !state.nodes.values().any(is_alternative))

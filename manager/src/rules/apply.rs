@@ -7,7 +7,7 @@ use crate::services::commands::{
     service_writes, size_limits, task_writes, tasks,
 };
 use crate::services::networks::{self, ipam};
-use crate::stacks::commands::{adoption, deploy, rollback};
+use crate::stacks::commands::{adoption, deploy, previews, rollback};
 use crate::state::{ApplyError, Command, Draft, Entry, Event, State, audit};
 use crate::users::{accounts, grants};
 use crate::volumes::commands::{backups, moves, records, standbys, storage_changes};
@@ -81,6 +81,15 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
         }
         Command::SettleRelease { stack, release, at, verdict } => {
             rollback::settle_release(draft, stack, *release, *at, verdict)
+        }
+        Command::AdvancePreview { stack, since, result } => {
+            previews::advance_preview(draft, stack, *since, result);
+            Ok(())
+        }
+        Command::EndPreview { stack, expires_at } => deploy::end_preview(draft, stack, *expires_at),
+        Command::RecordImageCheck { service, check } => {
+            draft.amend_service(*service, |it| it.image_check = (**check).clone());
+            Ok(())
         }
         Command::AllowPublic | Command::AllowStorageChange => Ok(()),
         Command::SetIntent { tasks, action, ids } => tasks::set_intent(draft, tasks, *action, *ids),
@@ -234,6 +243,7 @@ fn apply_command(draft: &mut Draft, before: &State, command: &Command) -> Result
             alerts::record_alerts(draft, log);
             Ok(())
         }
+        Command::UpdateUser(change) => accounts::update_user(draft, change),
         Command::RevokeUser { name } => accounts::revoke_user(draft, name),
         Command::RevokeAllUsers => accounts::revoke_all_users(draft),
         Command::ChangeCertificates(change) => certificates::change_certificates(draft, change),

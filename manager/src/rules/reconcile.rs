@@ -9,7 +9,7 @@ use crate::scheduling::dirty_set::DirtySet;
 use crate::services::reconcile::{
     OpenSlots, Plan, ReconcileLimits, finish_removals, reaper, rebalance, reconcile_services,
 };
-use crate::stacks::reconcile::releases;
+use crate::stacks::reconcile::{previews, releases};
 use crate::state::{Command, IdSource, State};
 use crate::volumes::reconcile::{moves, standbys};
 
@@ -19,7 +19,7 @@ pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource) -> Plan {
 }
 
 /// Reconciles the services in `scope` until the command limit is reached, and updates their `open` slots. Then takes
-/// the next steps of all releases, volume moves and standbys.
+/// the next steps of all releases, previews, volume moves and standbys.
 pub fn reconcile_some(
     state: &State,
     scope: &DirtySet,
@@ -33,6 +33,7 @@ pub fn reconcile_some(
     if !limits.defers_releases {
         releases::reconcile(state, super::admit::admit, now, ids, &mut plan);
     }
+    previews::reconcile(state, now, &mut plan);
     rebalance::reconcile(state, now, ids, &mut plan);
     moves::reconcile(state, now, ids, &mut plan);
     standbys::reconcile(state, now, ids, &mut plan);

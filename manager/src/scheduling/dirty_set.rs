@@ -158,6 +158,10 @@ impl DirtySet {
             self.needs_gc = true;
         }
 
+        for preview in before.previews.diff(&after.previews).filter_map(new_value) {
+            self.services.extend(after.services_owned_by(&preview.stack).map(|service| service.id));
+        }
+
         self.mark_node_changes(before, after, &mut touched);
         self.mark_standby_changes(before, after);
         self.mark_network_changes(before, after);

@@ -22,14 +22,11 @@ use tonic::{Request, Response, Status};
 use super::middleware::{Actor, RequestId};
 use crate::backups::claims::{Claim, Claimant};
 use crate::backups::session::{Session, interrupted};
-use crate::backups::sources::{Item, Source};
+use crate::backups::sources::Item;
 use crate::backups::{
     Runner, cluster, cluster_steps, dump_plan, dumps, operations, records, requests, restore, targets,
 };
-use crate::error::status::to_status;
-use crate::raft::store::{RequestMeta, id_source};
-use crate::state::State;
-use crate::state::backups::BackupChange;
+use crate::raft::store::RequestMeta;
 
 /// The number of progress messages that wait for a client. Further ones are dropped.
 const QUEUED_PROGRESS: usize = 64;
@@ -75,7 +72,7 @@ impl Call {
     /// Starts the restore of a dump. It also claims the repository that gets the data that it replaces.
     async fn load_dump(self, load: dump_plan::Load) -> Result<Response<ProgressStream>, Status> {
         loop {
-            let (mut items, changes) = manual_items(&self.session.state(), vec![load.source.clone()])?;
+            let (mut items, changes) = requests::manual_items(&self.session.state(), vec![load.source.clone()])?;
             let current = Item { kind: BackupKind::BeforeRestore, ..items.remove(0) };
 
             let claim = self.claim([load.chosen.id, current.repository].into())?;
@@ -98,24 +95,6 @@ impl Call {
         };
         Response::new(ReceiverStream::new(self.progress).map(Ok).chain(stream::once(result)).boxed())
     }
-}
-
-/// Finds the repositories of a manual backup. Also returns the changes that create the missing ones.
-fn manual_items(state: &State, set: Vec<Source>) -> Result<(Vec<Item>, Vec<BackupChange>), Status> {
-    let mut ids = id_source().map_err(|error| to_status(&error))?;
-    let mut items = Vec::new();
-    let mut changes = Vec::new();
-    for source in set {
-        let known = state.backups.all().find(|it| source.matches(it)).map(|it| it.id);
-        let repository = known.unwrap_or_else(|| RepositoryId::from_random(ids.next_id()));
-        if known.is_none() {
-            let new = records::new_repository(state, &source, repository);
-            records::check_new_repository(&state.backups, &new).map_err(Status::resource_exhausted)?;
-            changes.push(BackupChange::PutRepository(Box::new(new)));
-        }
-        items.push(Item { repository, source, kind: BackupKind::Manual });
-    }
-    Ok((items, changes))
 }
 
 #[tonic::async_trait]
@@ -181,7 +160,7 @@ impl Backups for BackupsApi {
         loop {
             let state = call.session.state();
             let set = requests::manual_set(&state, call.scope.as_ref(), request.get_ref())?;
-            let (items, changes) = manual_items(&state, set)?;
+            let (items, changes) = requests::manual_items(&state, set)?;
 
             // The claim comes first, because the planner removes an empty repository that nothing uses.
             let claim = call.claim(items.iter().map(|item| item.repository).collect())?;

@@ -1,6 +1,8 @@
-//! Stacks and Compose projects: deployments, releases and rollbacks, which change several services at once. Pure.
+//! Stacks and Compose projects: releases, rollbacks and previews, which change several services at once. Pure.
 
 pub(crate) mod commands;
+pub mod image_updates;
+pub(crate) mod previews;
 mod projects;
 pub(crate) mod reconcile;
 #[cfg(test)]

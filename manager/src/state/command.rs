@@ -238,6 +238,12 @@ pub enum Command {
     ///
     /// `at` is the time of the release that was judged. The deployment that follows its hooks has the same number.
     SettleRelease { stack: String, release: u64, at: model::Timestamp, verdict: Verdict },
+    /// Ends a phase of a preview's data, unless it is no longer the one that began at `since`. Only a copy can fail.
+    AdvancePreview { stack: String, since: Timestamp, result: Result<(), ErrorText> },
+    /// Removes a preview, unless a deployment has changed when it expires.
+    EndPreview { stack: String, expires_at: Timestamp },
+    /// Records what the leader has found for the tag that a service follows.
+    RecordImageCheck { service: ServiceId, check: Box<model::ImageCheck> },
     /// Lets the other commands of the entry serve a protected path without its access rules.
     AllowPublic,
     /// Lets the other commands of the entry take storage with data away from a service.
@@ -292,6 +298,8 @@ pub enum Command {
         /// The CA that issued the certificate.
         ca: Box<UserCa>,
     },
+    /// Changes the role or the stacks of a user.
+    UpdateUser(Box<UpdateUser>),
     /// Deletes a user, which invalidates its certificates.
     RevokeUser { name: String },
     /// Deletes all users and their CA.
@@ -347,6 +355,16 @@ pub struct ForceNewCluster {
     pub manager: RaftMember,
     /// The node's advertise address.
     pub address: String,
+}
+
+/// A change to a user. `None` keeps a value.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UpdateUser {
+    pub name: String,
+    pub role: Option<model::access::Role>,
+    pub add_stacks: Vec<String>,
+    pub remove_stacks: Vec<String>,
+    pub read_all: Option<bool>,
 }
 
 /// A stack declaration and the options for deploying it.

@@ -25,10 +25,10 @@ fn deployable_stack(service: &Service) -> Option<&str> {
 }
 
 impl State {
-    /// Returns what the deployers of `stack` may use.
+    /// Returns what the deployers of `stack` may use. A preview has the grants of its parent.
     pub fn grants_of(&self, stack: &str) -> &Grants {
         static DEFAULT: LazyLock<Grants> = LazyLock::new(Grants::default);
-        self.grants.get(stack).map_or(&*DEFAULT, |grants| &**grants)
+        self.grants.get(model::preview::root(stack)).map_or(&*DEFAULT, |grants| &**grants)
     }
 
     /// Returns the value that [`Service::granted_nodes`] must have.

@@ -20,6 +20,7 @@ mod index;
 pub mod invariants;
 mod nodes;
 mod objects;
+mod previews;
 mod pull_credentials;
 pub mod rebuild;
 pub(crate) mod releases;
@@ -47,7 +48,7 @@ pub use audit::AuditLog;
 pub(crate) use audit::changed_stack;
 pub use command::{
     ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate, ScaleService,
-    ScheduleStep, Verdict,
+    ScheduleStep, UpdateUser, Verdict,
 };
 pub use dedup::AppliedRequests;
 pub(crate) use draft::{Draft, MAX_CLOCK_SKEW, check_owner, check_version};
@@ -58,6 +59,7 @@ use index::{Index, NameKey, remove_name};
 pub use index::{Load, ServiceProperty, uses_routing_mesh};
 pub use nodes::Nodes;
 pub use objects::Objects;
+pub use previews::VolumeCopy;
 pub use pull_credentials::PullCredentials;
 pub use releases::MAX_RELEASES;
 pub(crate) use releases::is_same_revision;
@@ -93,6 +95,8 @@ pub struct State {
     pub audit_log: AuditLog,
     /// The release history of each stack, by stack name, oldest first.
     pub releases: OrdMap<String, Vector<Arc<Release>>>,
+    /// The previews that have not ended, by the name of their stack.
+    pub previews: OrdMap<String, Arc<model::preview::Preview>>,
     /// The grants of each stack for which they differ from the defaults. They outlive the stack.
     pub grants: OrdMap<String, Arc<model::grants::Grants>>,
     pub alerts: Arc<model::Alerts>,

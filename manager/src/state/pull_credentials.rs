@@ -45,7 +45,9 @@ impl State {
         stacks: Option<&BTreeSet<String>>,
     ) -> Option<&SecretData> {
         let service = self.service_named(service).filter(|service| !service.removing)?;
-        if stacks.is_some_and(|stacks| service.spec.owning_stack().is_none_or(|stack| !stacks.contains(stack))) {
+        if stacks.is_some_and(|stacks| {
+            service.spec.owning_stack().is_none_or(|stack| !model::preview::is_covered(stacks, stack))
+        }) {
             return None;
         }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use model::{Release, ReleaseStatus, Service, ServiceSpec, Task, TaskState};
+use model::preview::{Preview, main_host};
+use model::{Release, ReleaseStatus, Service, ServiceSpec, StackSummary, Task, TaskState};
 
 use super::State;
 
@@ -17,6 +18,36 @@ impl State {
 
     pub fn newest_release(&self, stack: &str) -> Option<&Release> {
         self.releases_of(stack).next_back()
+    }
+
+    /// Returns the newest release that has succeeded.
+    pub fn serving_release(&self, stack: &str) -> Option<&Release> {
+        self.releases_of(stack).rfind(|release| release.has_succeeded())
+    }
+
+    /// Describes a stack that has releases. Every role may read the result.
+    pub fn stack_summary(&self, stack: &str) -> Option<StackSummary> {
+        let newest = self.newest_release(stack)?;
+        let in_effect = self.releases_of(stack).rfind(|release| release.status != ReleaseStatus::RolledBack);
+        let settings = self.serving_release(stack).and_then(|release| release.previews.as_ref());
+
+        let mut preview = self.previews.get(stack).map(|preview| Preview { error: None, ..Preview::clone(preview) });
+        preview.iter_mut().for_each(|preview| preview.settings.scrub.clear());
+        let url = preview.as_ref().and_then(|preview| {
+            let host = main_host(stack, &preview.settings.domain);
+            let routes = in_effect.into_iter().flat_map(|release| &release.services).flat_map(|spec| &spec.routes);
+            let main = routes.min_by_key(|route| (route.host != host, route.path.len()))?;
+            Some(main.url(self.proxy_ports()))
+        });
+
+        Some(StackSummary {
+            name: stack.to_owned(),
+            source: in_effect.and_then(|release| release.source.clone()),
+            failed_source: newest.source.clone().filter(|_| newest.failure.is_some()),
+            preview_domain: settings.map(|settings| settings.domain.clone()).unwrap_or_default(),
+            preview,
+            url: url.unwrap_or_default(),
+        })
     }
 
     /// Returns the release to which the stack returns if its newest one fails.

@@ -12,6 +12,17 @@ pub fn may_run(task: &Task) -> bool {
 }
 
 impl State {
+    /// Returns whether a reservation keeps `task` off `node`. A task whose data is already there has no other node, so
+    /// it stays until the data is moved.
+    pub(crate) fn is_kept_off(&self, service: &Service, task: &Task, node: &model::Node) -> bool {
+        let has_data = || {
+            let mut volumes = model::SlotVolume::of_task(service, task).filter_map(|it| self.volumes.bound(&it));
+            let is_tied = task.node == Some(node.id) && task.pinned_node.is_none() && service.keeps_data();
+            is_tied || task.home == Some(node.id) || volumes.any(|copy| copy.node == node.id)
+        };
+        service.is_kept_off(service.placement_for(task.spec_version), node) && !has_data()
+    }
+
     /// Returns whether the task serves, and not only between two crashes.
     pub(crate) fn is_steady(&self, task: &Task, now: Timestamp) -> bool {
         task.is_available(task.node.and_then(|node| self.nodes.get(&node))) && !task.status.is_crash_looping(now)

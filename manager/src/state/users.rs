@@ -32,6 +32,8 @@ pub enum UserRejection {
     Revoked,
     #[error("the certificate has expired: ask an admin for a new one")]
     Expired,
+    #[error("the user's role or stacks have changed: connect again")]
+    Changed,
     #[error(
         "this node cannot check the certificate, because it is not a manager in contact with the leader: try another manager"
     )]

@@ -86,6 +86,9 @@ impl State {
         for (stack, releases) in whole.releases.iter().filter(|(stack, _)| scope.includes(Some(stack.as_str()))) {
             self.releases.insert(stack.clone(), releases.clone());
         }
+        for (stack, preview) in whole.previews.iter().filter(|(stack, _)| scope.includes(Some(stack.as_str()))) {
+            self.previews.insert(stack.clone(), Arc::clone(preview));
+        }
         for event in whole.audit_log.events().filter(|event| event.is_in(scope)) {
             self.audit_log.add(event.clone());
         }
@@ -144,6 +147,7 @@ impl State {
             mesh: all.mesh,
             labels: all.labels,
             generic: all.generic,
+            devices: all.devices,
             authority: all.authority,
             volume_plugins: all.volume_plugins,
             missing_volume_plugins: all.missing_volume_plugins,

@@ -1,4 +1,4 @@
-//! Creates, renews and revokes users.
+//! Creates, changes, renews and revokes users.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::access::Role;
 use model::{ApiUser, Timestamp, UserCertificate};
 
-use crate::state::{ApplyError, Draft, UserCa, Users};
+use crate::state::{ApplyError, Draft, UpdateUser, UserCa, Users};
 
 const KIND: &str = "user";
 const USERS_MAX: usize = 1000;
@@ -17,13 +17,21 @@ const SERVER_NAMES_MAX: usize = 64;
 /// The maximum length of a common name in bytes (RFC 5280, `ub-common-name`).
 const NAME_MAX: usize = 64;
 
-/// Returns the reason why `user` cannot be added to `users`, if any.
-fn problem(users: &Users, user: &ApiUser, ca: &UserCa) -> Option<String> {
+/// Returns why the role and the stacks of `user` do not fit together. `flag` is the one that adds a stack.
+fn problem_with_rights(user: &ApiUser, flag: &str) -> Option<String> {
     Some(match (user.role, user.stacks.len()) {
-        (Role::Deployer, 0) => "a deployer needs at least one stack: add --stack".into(),
-        (Role::Admin, 1..) => "an admin cannot be limited to stacks: remove --stack".into(),
+        (Role::Deployer, 0) => format!("a deployer needs at least one stack: add {flag}"),
+        (Role::Admin, 1..) => format!("an admin cannot be limited to stacks: remove {flag}"),
         (Role::Viewer | Role::Admin, _) if user.read_all => "--read-all applies only to a deployer: remove it".into(),
         (_, stacks) if stacks > STACKS_MAX => format!("at most {STACKS_MAX} stacks are allowed"),
+        _ => return None,
+    })
+}
+
+/// Returns the reason why `user` cannot be added to `users`, if any.
+fn problem(users: &Users, user: &ApiUser, ca: &UserCa) -> Option<String> {
+    Some(match problem_with_rights(user, "--stack") {
+        Some(reason) => reason,
         _ if user.name.len() > NAME_MAX => format!("the name is longer than {NAME_MAX} characters"),
         _ if users.by_name.len() >= USERS_MAX && !users.by_name.contains_key(&user.name) => {
             format!("the cluster already has {USERS_MAX} users: revoke some, such as the expired ones")
@@ -71,9 +79,48 @@ pub(crate) fn create_user(draft: &mut Draft, user: &ApiUser, ca: &UserCa) -> Res
 
     users.ca = Some(Arc::new(ca.clone()));
     users.by_name.insert(name, Arc::new(user.clone()));
+    audit_user(draft, "create", &user.name, describe_rights(user));
+    Ok(())
+}
+
+fn describe_rights(user: &ApiUser) -> BTreeMap<String, String> {
     let stacks: String = user.stacks.iter().flat_map(|stack| [" ", stack.as_str()]).collect();
     let reads = if user.read_all { " (reads all)" } else { "" };
-    audit_user(draft, "create", &user.name, [("detail".into(), format!("{}{stacks}{reads}", user.role))].into());
+    [("detail".into(), format!("{}{stacks}{reads}", user.role))].into()
+}
+
+pub(crate) fn update_user(draft: &mut Draft, change: &UpdateUser) -> Result<(), ApplyError> {
+    let UpdateUser { name, role, add_stacks, remove_stacks, read_all } = change;
+    let invalid = |reason: String| ApplyError::Invalid { kind: KIND, name: name.clone(), reason };
+    let users = &mut draft.state.users;
+    let old = users.by_name.get(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.clone() })?;
+
+    // A typo must not look like a revocation.
+    if let Some(stack) = remove_stacks.iter().find(|stack| !old.stacks.contains(*stack)) {
+        return Err(invalid(format!("it does not have the stack {stack:.200}; `orca user ls` lists its stacks")));
+    }
+    add_stacks.iter().try_for_each(|stack| model::check_project_name(stack))?;
+
+    let role = role.unwrap_or(old.role);
+    let kept = old.stacks.iter().filter(|stack| role != Role::Admin && !remove_stacks.contains(stack));
+    let user = ApiUser {
+        role,
+        stacks: kept.chain(add_stacks).cloned().collect(),
+        read_all: read_all.unwrap_or(old.read_all && role == Role::Deployer),
+        ..ApiUser::clone(old)
+    };
+    if role == Role::Viewer && user.stacks.is_empty() && !old.stacks.is_empty() {
+        return Err(invalid("a viewer without stacks would read all of them: revoke it, or add another stack".into()));
+    }
+    if let Some(reason) = problem_with_rights(&user, "--stack-add") {
+        return Err(invalid(reason));
+    }
+
+    if user != **old {
+        let rights = describe_rights(&user);
+        users.by_name.insert(name.clone(), Arc::new(user));
+        audit_user(draft, "update", name, rights);
+    }
     Ok(())
 }
 
@@ -140,7 +187,33 @@ mod tests {
             created_at: Timestamp(1),
             expires_at: Timestamp(10),
             previous: Vec::new(),
+            created_by: String::new(),
         }
+    }
+
+    #[test]
+    fn update_never_widens_a_users_rights_by_accident() {
+        let update = |role, add: &[&str], remove: &[&str]| {
+            let list = |stacks: &[&str]| stacks.iter().map(|stack| (*stack).to_owned()).collect();
+            let change = UpdateUser {
+                name: "ann".into(),
+                role,
+                add_stacks: list(add),
+                remove_stacks: list(remove),
+                read_all: None,
+            };
+            let mut world = crate::test_fixture::TestCluster::new(1);
+            world.apply([create(ann("1"), "ca")]);
+            let result = world.try_apply([Command::UpdateUser(change.into())]).map_err(|error| error.to_string());
+            result.map(|_| Vec::from_iter(world.state.users.by_name["ann"].stacks.clone()))
+        };
+
+        assert_eq!(update(None, &["blog"], &["shop"]).unwrap(), ["blog"]);
+        assert_eq!(update(Some(Role::Viewer), &[], &[]).unwrap(), ["shop"]);
+        assert!(update(Some(Role::Admin), &[], &[]).unwrap().is_empty());
+        assert!(update(None, &[], &["shop"]).unwrap_err().contains("at least one stack"));
+        assert!(update(None, &[], &["shpo"]).unwrap_err().contains("does not have the stack"));
+        assert!(update(Some(Role::Viewer), &[], &["shop"]).unwrap_err().contains("would read all"));
     }
 
     fn create(user: ApiUser, ca: &str) -> Command {

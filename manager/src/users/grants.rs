@@ -49,6 +49,9 @@ fn describe(GrantChange { stack: _, reset, remove, add, limits }: &GrantChange) 
 pub(crate) fn change_grants(draft: &mut Draft, change: &GrantChange) -> Result<(), ApplyError> {
     let stack = &change.stack;
     model::check_project_name(stack)?;
+    if let Some(parent) = model::preview::parent_of(stack) {
+        return Err(invalid(stack, format!("a preview has the grants of its parent: change those of {parent}")));
+    }
     let before = draft.state.grants_of(stack).clone();
     let after = changed(&before, change)?;
 

@@ -10,15 +10,13 @@ mod document;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{CDI, DeviceRequest, Setting};
+use model::{CDI, DeviceRequest, GPU_KIND, Setting};
 
 use super::invalid_spec;
 use crate::Result;
 
 pub use document::{DeviceNode, Document, Hook, HookKind, Mount};
 
-/// The CDI device kind that `--gpus` resolves to.
-const GPU_KIND: &str = "nvidia.com/gpu";
 /// The device name that stands for all devices of a kind.
 const ALL: &str = "all";
 
@@ -139,7 +137,7 @@ impl Registry {
 
         match request.driver.as_str() {
             CDI => Ok(request.device_ids.clone()),
-            "" | "nvidia" if request.capabilities.iter().any(|capability| capability == "gpu") => {
+            _ if request.is_for_gpus() => {
                 let devices = self.device_names(GPU_KIND);
                 if devices.is_empty() {
                     let reason = self.with_load_errors(format!(

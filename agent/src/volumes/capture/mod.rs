@@ -1,8 +1,9 @@
-//! Crash-consistent copies of several volumes at one moment, for backups and standbys.
+//! Crash-consistent copies of several volumes at one moment, for backups, standbys and previews.
 //!
 //! The copies on disk are [`volume::shadow_copies`].
 //!
 //! - `passes`: copies while the containers run, and then while they are paused
+//! - `together`: copies that are from the same moment as those on other nodes
 //! - `originals`: the volumes that a backup reads without a copy
 //! - `hooks`, `shell`: the commands before and after the pause
 //! - `dump`: the commands that write and load a dump, which needs no copy
@@ -12,8 +13,10 @@ mod hooks;
 mod originals;
 mod passes;
 mod shell;
+mod together;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::future::ready;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -122,6 +125,7 @@ pub struct Captures {
     containers: ContainerManager,
     volumes: Arc<Volumes>,
     shadow_copies: Arc<ShadowCopies>,
+    measure: MeasureSpace,
     /// Signals that an `after` hook could not run yet.
     hook_postponed: Notify,
     /// The volumes whose last backup read them directly, and was interrupted.
@@ -131,7 +135,7 @@ pub struct Captures {
 impl Captures {
     pub(crate) fn new(containers: ContainerManager, volumes: Arc<Volumes>, measure: MeasureSpace) -> Self {
         let shadow_copies = Arc::new(ShadowCopies::new(volumes.clone(), measure));
-        Self { containers, volumes, shadow_copies, hook_postponed: Notify::new(), interrupted: Arc::default() }
+        Self { containers, volumes, shadow_copies, measure, hook_postponed: Notify::new(), interrupted: Arc::default() }
     }
 
     /// Copies volumes at one moment. The caller must not have locked them.
@@ -231,8 +235,12 @@ impl Captures {
         })
     }
 
-    /// Locks `volumes` and runs the last pass.
-    async fn finish(&self, request: &Request, volumes: &[String], passes: &Passes) -> Result<Moment> {
+    /// Locks `volumes` for the last pass, and returns the locks and the containers to pause.
+    async fn lock_all(
+        &self,
+        volumes: &[String],
+        passes: &Passes,
+    ) -> Result<(Vec<ExclusiveVolume>, BTreeSet<model::ContainerId>)> {
         let started = Instant::now();
         let mut locks = Vec::new();
         let mut writers = BTreeSet::new();
@@ -246,13 +254,19 @@ impl Captures {
             passes.catch_up().await?;
         }
 
+        Ok((locks, writers))
+    }
+
+    /// Locks `volumes` and runs the last pass.
+    async fn finish(&self, request: &Request, volumes: &[String], passes: &Passes) -> Result<Moment> {
+        let (_locks, writers) = self.lock_all(volumes, passes).await?;
         let advice = match request.purpose {
             Purpose::Backup => format!("raise max_pause; or {}", BackupPolicy::REMEDIES),
             Purpose::Standby => {
                 "raise max_pause, or keep Orca's data directory and the volume on one XFS or Btrfs file system".into()
             }
         };
-        passes.finish(&self.containers, volumes, writers, request.max_pause, &advice).await
+        passes.finish(&self.containers, volumes, writers, request.max_pause, &advice, ready(Ok(()))).await
     }
 
     async fn lock(&self, name: &str) -> Result<ExclusiveVolume> {

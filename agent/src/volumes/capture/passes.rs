@@ -69,7 +69,8 @@ impl Passes {
     }
 
     /// Runs the last pass while `writers` are paused. The caller has locked `volumes`, which holds back starts and
-    /// health probes. `advice` says what to do about a pause that exceeds `limit`.
+    /// health probes. `advice` says what to do about a pause that exceeds `limit`. The pause also lasts for
+    /// `before_resume`.
     pub async fn finish(
         &self,
         containers: &ContainerManager,
@@ -77,11 +78,13 @@ impl Passes {
         writers: BTreeSet<ContainerId>,
         limit: Duration,
         advice: &str,
+        before_resume: impl Future<Output = Result<()>>,
     ) -> Result<Moment> {
         let wall = clock::wall();
         let instant = Instant::now();
         if writers.is_empty() {
-            return self.run(Writers::Stopped).await.map(|omissions| Moment { wall, instant, pause: None, omissions });
+            let omissions = self.run(Writers::Stopped).await?;
+            return before_resume.await.map(|()| Moment { wall, instant, pause: None, omissions });
         }
 
         if !writers.iter().all(|id| containers.can_pause(*id)) {
@@ -91,7 +94,7 @@ impl Passes {
         }
 
         let bundles = Vec::from_iter(writers.into_iter().map(|id| containers.bundle(id)));
-        let copied = tokio::time::timeout(limit, self.run_paused(&bundles, limit)).await;
+        let copied = tokio::time::timeout(limit, self.run_paused(&bundles, limit, before_resume)).await;
         let copied = copied.unwrap_or(Ok(None))?;
         let pause = instant.elapsed();
 
@@ -105,12 +108,17 @@ impl Passes {
     }
 
     /// Returns `None` unless all containers were frozen for the whole pass.
-    async fn run_paused(&self, bundles: &[PathBuf], limit: Duration) -> Result<Option<Omissions>> {
+    async fn run_paused(
+        &self,
+        bundles: &[PathBuf],
+        limit: Duration,
+        before_resume: impl Future<Output = Result<()>>,
+    ) -> Result<Option<Omissions>> {
         let requests = Vec::from_iter(bundles.iter().map(|bundle| shim_client::hold(bundle, Some(limit))));
         let holds = try_join_all(requests).await?;
 
         let omissions = self.run(Writers::Stopped).await?;
-
+        before_resume.await?;
         let releases = Vec::from_iter(holds.into_iter().flatten().map(Hold::release));
         let was_frozen = !join_all(releases).await.contains(&false);
         Ok(was_frozen.then_some(omissions))
@@ -149,6 +157,7 @@ pub(crate) fn stage(
         writers,
         MANUAL_MAX_PAUSE,
         "stop its containers first",
+        std::future::ready(Ok(())),
     ))?;
     drop(passes);
 

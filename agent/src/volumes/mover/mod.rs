@@ -3,6 +3,7 @@
 //! The managers decide the phases. The node works on the current step of each move until the step is done or no longer
 //! current, and reports the outcome in its description. After a restart, it repeats the step.
 
+mod offers;
 mod source;
 mod standby;
 mod stream;
@@ -87,13 +88,14 @@ pub struct VolumeMover {
     reports: watch::Sender<BTreeMap<MoveId, MoveReport>>,
     /// The number of the latest connection of each move or standby copy. A new connection ends the previous one.
     connections: watch::Sender<BTreeMap<u128, u64>>,
+    offers: offers::Offers,
     standbys: standby::Standbys,
 }
 
 impl VolumeMover {
     pub(crate) fn new(node: NodeParts, managers: watch::Receiver<ManagerEndpoints>) -> Self {
-        let (assigned, reports, connections) = Default::default();
-        Self { node, managers, assigned, reports, connections, standbys: standby::Standbys::default() }
+        let (assigned, reports, connections, offers) = Default::default();
+        Self { node, managers, assigned, reports, connections, offers, standbys: standby::Standbys::default() }
     }
 
     /// Returns the reports for the node's description.
@@ -169,9 +171,16 @@ impl VolumeMover {
                     let _ = tokio::time::timeout(RETRY_INTERVAL, self.superseded(step)).await;
                     continue;
                 }
+            } else if Some(step.source) == assigned.node && step.is_transferring() {
+                tokio::select! {
+                    () = self.offer_connections(step) => {}
+                    () = self.superseded(step) => {}
+                }
             }
             self.superseded(step).await;
         }
+
+        self.offers.forget(id);
 
         self.reports.send_if_modified(|reports| reports.remove(&id).is_some());
         id

@@ -12,6 +12,7 @@ use tonic::transport::server::Connected;
 use volume::exact::{self, Connection, Writers};
 use volume::is_moved_with_volume;
 
+use super::offers::Stream;
 use super::stream::{BlockingStream, STANDBY_STEP};
 use super::{Assigned, VolumeMover};
 use crate::offload::block_on;
@@ -29,8 +30,8 @@ async fn read_request(client: &mut Client) -> Option<(NodeId, u128, u32)> {
 }
 
 impl VolumeMover {
-    /// Serves a connection to the cluster port. It is closed unless the managers have made the client the target of a
-    /// move from this node, or a standby node for its volumes.
+    /// Serves a connection to the cluster port. It is closed unless the managers have made the client the other node
+    /// of a move, or a standby node for its volumes.
     pub async fn serve(self: Arc<Self>, mut client: Client) {
         let Ok(Some((peer, id, step))) = tokio::time::timeout(ASSIGNMENT_TIMEOUT, read_request(&mut client)).await
         else {
@@ -42,11 +43,21 @@ impl VolumeMover {
 
         let authorize = self.authorize(peer, MoveId::from_random(id), step);
         let Ok(Some(step)) = tokio::time::timeout(ASSIGNMENT_TIMEOUT, authorize).await else { return };
-        let cancelled = self.replace_connection(id, self.superseded(&step));
+        if step.target == peer {
+            self.serve_step(client, step);
+        } else if api::remote::detect_silence(&client).is_ok() {
+            self.offers.add(&step, client);
+        }
+    }
+
+    /// Sends the volumes of `step` to its target, on another thread.
+    pub(super) fn serve_step(self: &Arc<Self>, stream: impl Stream + 'static, step: VolumeMove) {
+        let cancelled = self.replace_connection(step.id.bits(), self.superseded(&step));
+        let mover = self.clone();
         tokio::task::spawn_blocking(move || {
-            let mut connection = Connection::new(BlockingStream::new(client, cancelled));
+            let mut connection = Connection::new(BlockingStream::new(stream, cancelled));
             // The target ends the exchange by closing the connection, which is also an error here.
-            let Err(error) = self.send_volumes(&step, &mut connection);
+            let Err(error) = mover.send_volumes(&step, &mut connection);
             connection.send_error(&error.to_string());
         });
     }
@@ -71,8 +82,9 @@ impl VolumeMover {
 
     async fn authorize(&self, peer: NodeId, id: MoveId, step: u32) -> Option<VolumeMove> {
         let allows = |assigned: &Assigned| {
-            let current = assigned.get(id).filter(|it| matches!(it.phase, MovePhase::Copying | MovePhase::Verifying));
-            current.is_some_and(|it| (it.step, it.target, Some(it.source)) == (step, peer, assigned.node))
+            let current = assigned.get(id).filter(|it| it.is_transferring() && it.step == step);
+            let ends = assigned.node.map(|own| [(own, peer), (peer, own)]);
+            current.zip(ends).is_some_and(|(it, ends)| ends.contains(&(it.source, it.target)))
         };
         self.assigned.subscribe().wait_for(allows).await.ok()?.get(id).cloned()
     }

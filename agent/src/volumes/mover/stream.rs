@@ -22,10 +22,16 @@ pub(super) const STANDBY_STEP: u32 = u32::MAX;
 /// An operation fails if it lasts from one check to the next. The other node may wait for its disk for minutes.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
+pub(super) fn encode_request(id: u128, step: u32) -> Vec<u8> {
+    [&id.to_be_bytes()[..], &step.to_be_bytes()].concat()
+}
+
 /// Sends the source the ID and the step that a new connection is for.
 pub(super) fn request<S: Read + Write>(mut stream: S, id: u128, step: u32) -> Result<Connection<S>> {
-    let request = [&id.to_be_bytes()[..], &step.to_be_bytes()].concat();
-    stream.write_all(&request).and_then(|()| stream.flush()).map_err(Error::io("write to", "the source"))?;
+    stream
+        .write_all(&encode_request(id, step))
+        .and_then(|()| stream.flush())
+        .map_err(Error::io("write to", "the source"))?;
     Ok(Connection::new(stream))
 }
 

@@ -80,7 +80,7 @@ impl VolumeMover {
                     error => StepError::Temporary(format!("cannot fetch the image {image}: {error}")),
                 })?;
             }
-            self.connect(step.source).await.map_err(StepError::Temporary)
+            self.connect_either_way(step).await.map_err(StepError::Temporary)
         };
 
         let mut stream = tokio::select! {

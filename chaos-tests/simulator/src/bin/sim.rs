@@ -90,13 +90,14 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
         "recovery" => Ok(recovery::simulate),
         "removal" => Ok(simulate_removal),
         "schedules" => Ok(schedules::simulate),
+        "previews" => Ok(simulator::tenants::previews::simulate),
         "quarantine" => Ok(simulator::quarantine::simulate),
         "shutdown" => Ok(shutdown::simulate),
         "standby" => Ok(simulator::standby::simulate),
         "tenants" => Ok(simulator::tenants::simulate),
         _ => Err(format!(
-            "unknown scenario {name}; use canary, groups, quarantine, recovery, removal, schedules, shutdown, standby \
-             or tenants"
+            "unknown scenario {name}; use canary, groups, previews, quarantine, recovery, removal, schedules, \
+             shutdown, standby or tenants"
         )),
     }
 }

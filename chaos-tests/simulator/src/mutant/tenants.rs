@@ -1,7 +1,8 @@
 //! Bugs in the confinement of a deployer. Only [`crate::tenants`] detects them.
 
+use manager::state::Command;
 use manager::users::deployer::Refusal;
-use model::Assignments;
+use model::{Assignments, AttachmentSpec, NetworkMode};
 
 /// A bug that [`super::Mutant::Tenant`] injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,6 +13,10 @@ pub enum Bug {
     NeedsNoGrant(&'static str),
     /// Nodes publish the names of a confined service to every stack.
     ExportsAliases,
+    /// A preview stays on its parent's private network.
+    PreviewJoinsParent,
+    /// The leader ends no preview.
+    PreviewNeverEnds,
 }
 
 impl Bug {
@@ -21,6 +26,16 @@ impl Bug {
             (Self::IgnoresScope, Refusal::OutOfScope { .. }) => true,
             (Self::NeedsNoGrant(kind), Refusal::NotGranted { command, .. }) => command.contains(&format!("--{kind} ")),
             _ => false,
+        }
+    }
+
+    /// Mutates a request that the leader has admitted.
+    pub(crate) fn break_request(self, commands: &mut [Command]) {
+        let (Self::PreviewJoinsParent, [Command::ApplyStack(apply)]) = (self, commands) else { return };
+        let Some(parent) = model::preview::parent_of(&apply.stack.name) else { return };
+        let private = AttachmentSpec { network: format!("{parent}_default"), ..AttachmentSpec::default() };
+        for spec in &mut apply.stack.services {
+            spec.network = NetworkMode::Networks(vec![private.clone()]);
         }
     }
 

@@ -103,7 +103,7 @@ fn hostile_service(state: &State, random: &mut Random) -> ServiceSpec {
 }
 
 /// Adds a setting that takes something from another stack, or that resembles such a setting.
-fn add_claim(spec: &mut ServiceSpec, state: &State, random: &mut Random) {
+pub fn add_claim(spec: &mut ServiceSpec, state: &State, random: &mut Random) {
     let victim = choose(random, &[ADMIN, NEIGHBOUR]);
     match random.below(16) {
         0..5 => spec.ports = vec![port(random)],

@@ -5,6 +5,7 @@
 
 mod attacks;
 mod invariants;
+pub mod previews;
 mod victims;
 
 use std::time::Duration;
@@ -100,6 +101,10 @@ fn submit(world: &mut World, stack: &str, command: Command) -> Result<(), String
         && !is_ignored(&refusal)
     {
         return Err(refusal.to_string());
+    }
+
+    if let Some(Mutant::Tenant(bug)) = world.mutant {
+        bug.break_request(&mut commands);
     }
 
     let names = Vec::from_iter(commands.iter().map(command_label)).join(", ");

@@ -44,9 +44,13 @@ pub fn services(state: &State) -> impl Iterator<Item = &Service> {
 pub fn prepare(world: &mut World) -> Result<(), String> {
     let spec = Box::new(network(SHARED, Some(SHARED_SUBNET)));
     let shared = format!("network {SHARED}");
+    let previews = format!("route *.{}", super::previews::settings().domain);
     let commands = vec![
         Command::CreateNetwork { spec, ids: ids(&mut world.random) },
-        Command::ChangeGrants(grants(NEIGHBOUR, &[shared.as_str(), "port 7000", "route next.example.test"])?),
+        Command::ChangeGrants(grants(
+            NEIGHBOUR,
+            &[shared.as_str(), &previews, "port 7000", "route next.example.test"],
+        )?),
     ];
 
     world.commit(Author::User, commands);
@@ -65,7 +69,8 @@ pub fn release(world: &mut World, image: &str) -> Result<(), String> {
 
     let [mut web, db] = specs(NEIGHBOUR, HOSTS[1], image, &mut world.random);
     web.ports = port(None, PublishMode::Ingress);
-    let command = deploy(stack(NEIGHBOUR, vec![web, db]), &mut world.random);
+    let previews = Some(super::previews::settings());
+    let command = deploy(Stack { previews, ..stack(NEIGHBOUR, vec![web, db]) }, &mut world.random);
     submit(world, NEIGHBOUR, command).map_err(|refusal| format!("stack {NEIGHBOUR} cannot be deployed: {refusal}"))?;
 
     if services(world.state()).filter(|service| service.spec.container.image == image).count() != 4 {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use compose::project::{LoadedProject, LocalFiles};
-use compose::{remote, settings};
+use compose::{remote, settings, source};
 use compose_spec::LoadOptions;
 use parking_lot::Mutex;
 
@@ -54,6 +54,9 @@ pub struct ProjectArgs {
     /// Whether the daemon runs on another machine.
     #[arg(skip)]
     is_daemon_remote: bool,
+    /// The variables that Orca sets for the files of a stack.
+    #[arg(skip)]
+    variables: Vec<(&'static str, String)>,
     /// The proxy variables that the user's Docker configuration sets for the daemon's containers.
     #[arg(skip)]
     proxies: Vec<(String, String)>,
@@ -135,6 +138,11 @@ impl ProjectArgs {
         Self { file: Vec::new(), ..self.with_name(name) }
     }
 
+    /// Returns a copy that reads these env files, and sets `variables` for the Compose files.
+    pub fn with_environment(self, env_file: Vec<PathBuf>, variables: Vec<(&'static str, String)>) -> Self {
+        Self { env_file, variables, ..self }
+    }
+
     /// Returns a copy in which these profiles are active.
     pub fn with_profiles(&self, profiles: &[String]) -> Self {
         Self { profile: profiles.to_vec(), ..self.clone() }
@@ -169,8 +177,17 @@ impl ProjectArgs {
     /// Loads the project. Unless `mode.inspect_only` is set, also asks the user to confirm any remote files.
     pub fn load_with(&self, mode: LoadMode) -> Result<LoadedProject> {
         let inspect_only = mode.inspect_only;
-        let options = LoadOptions { stdin: self.stdin()?, ..self.options(mode)? };
+        let mut options = LoadOptions { stdin: self.stdin()?, ..self.options(mode)? };
+        let first = options.files.first().map(|file| options.working_dir.join(file));
+        let directory = first.as_deref().and_then(std::path::Path::parent).unwrap_or(&options.working_dir);
+        let source = self.is_stack.then(|| source::detect(directory)).flatten();
+        if let Some(source) = &source {
+            options.env.entry(source::COMMIT_VARIABLE.into()).or_insert_with(|| source.commit.clone());
+        }
+        options.env.extend(self.variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone())));
+
         let mut loaded = LoadedProject::load(&StderrReporter, &options)?;
+        loaded.source = source;
         loaded.is_daemon_remote = self.is_daemon_remote;
         loaded.proxies.clone_from(&self.proxies);
 

@@ -119,7 +119,7 @@ impl ReleaseArgs {
         conversion: &Conversion,
     ) -> Result<(LoadedProject, ApplyStackRequest)> {
         let loaded = kubernetes::load(&StderrReporter, conversion, &self.stack)?;
-        let images = ImageOptions { build: false, no_cache: false, quiet: false, resolve: self.resolve_image };
+        let images = ImageOptions { resolve: self.resolve_image, ..ImageOptions::default() };
         let (mut request, _) = stack::build_request(
             client,
             &loaded,

@@ -21,6 +21,9 @@ pub struct UpdateArgs {
     /// Remove a node label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
+    /// Give the node only the services that select it by name, address or label
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    reserved: Option<bool>,
     /// New role: worker or manager
     #[arg(long, value_name = "ROLE")]
     role: Option<NodeRole>,
@@ -53,6 +56,11 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
         spec.role = args.role.unwrap_or(spec.role);
         spec.labels.retain(|key, _| !args.label_rm.contains(key));
         spec.labels.extend(added.iter().cloned());
+        match args.reserved {
+            Some(true) => drop(spec.labels.insert(Node::RESERVED_LABEL.into(), "true".into())),
+            Some(false) => drop(spec.labels.remove(Node::RESERVED_LABEL)),
+            None => {}
+        }
         Some(spec)
     };
 

@@ -41,6 +41,9 @@ pub struct PlanArgs {
     /// Build the stack's images on the cluster, without moving their tags
     #[arg(long, conflicts_with = "dry_run")]
     build: bool,
+    /// Use the images of another stack's last successful release, or of the given one
+    #[arg(long, value_name = "STACK[:RELEASE]", requires = "stack", conflicts_with_all = ["build", "dry_run"])]
+    images_from: Option<stack::ReleaseName>,
     /// Remove the services that the Compose file no longer has
     #[arg(long)]
     prune: bool,
@@ -96,7 +99,7 @@ impl PlanArgs {
 /// Prints the changes that a deployment would make. Exits with code 2 if there are any.
 pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     assume_yes(args.yes);
-    let (loaded, stack_name) = args.load(host)?;
+    let (mut loaded, stack_name) = args.load(host)?;
     let host = DaemonTarget { for_projects: stack_name.is_none(), ..args.project.host(host) };
     let mut client = Client::connect_or_start(&host).await?;
     let saves = args.output.is_some();
@@ -108,7 +111,12 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let resolve = args.resolve_image.unwrap_or_default();
     let PreparedRequest { mut request, before: pre_steps, networks, .. } = match &stack_name {
         Some(name) => {
-            let options = stack::ImageOptions { build: args.build, no_cache: false, quiet: false, resolve };
+            let promotion = match &args.images_from {
+                Some(release) => Some(release.promote(&client, &mut loaded).await?),
+                None => None,
+            };
+            let options =
+                stack::ImageOptions { build: args.build, resolve, promotion: promotion.as_ref(), ..Default::default() };
             let purpose = if saves { Purpose::Apply } else { Purpose::Preview };
             let (request, _) =
                 stack::build_request(&mut client, &loaded, name, args.prune, options, args.with_registry_auth, purpose)

@@ -31,7 +31,7 @@ use crate::error::{Result, combine_errors};
 
 pub use list::{ListFlags, print_services};
 pub use progress::{Operation, StackChange, has_stack_display, print_plan, wait_for_stack};
-pub use wait::{WaitFlags, change_failed};
+pub use wait::{WaitFlags, change_failed, has_failed};
 
 /// Subcommands of `orca service`.
 #[derive(Debug, Subcommand)]

@@ -91,6 +91,14 @@ impl WaitFlags {
     }
 }
 
+/// Returns whether `error` says that a change has failed, and not only the wait for it.
+pub fn has_failed(error: &Error) -> bool {
+    match error {
+        Error::WaitFailed { outcome, .. } | Error::ReleaseFailed { outcome, .. } => FAILURES.contains(outcome),
+        _ => false,
+    }
+}
+
 /// Converts the gRPC status of a failed request to change a service or stack into a CLI error.
 ///
 /// If the managers did not respond, the change may still have been applied. The error then states that, instead of

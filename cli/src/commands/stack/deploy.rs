@@ -10,11 +10,13 @@ use compose::stack_build::BuiltImages;
 use compose::withheld::{self, Purpose};
 use model::Service;
 
-use super::images::{self, ImageOptions};
+use super::images::{self, ImageOptions, ReleaseName};
+use super::preview::PreviewTarget;
 use crate::client::{Client, DaemonTarget, services};
 use crate::commands::compose::{ProjectArgs, assume_yes};
 use crate::commands::service;
 use crate::error::Result;
+use crate::output::format::{self, Format};
 use crate::output::reporter;
 use crate::registry::{ResolveImage, credentials, credentials_to_store, pull_private};
 
@@ -33,11 +35,23 @@ pub struct DeployArgs {
     /// Compose file, or "-" for standard input; later files override earlier ones
     #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
+    /// Read variables from this file instead of .env; later files override earlier ones
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    /// With --preview, print its row of `stack ls` as 'json' or with a Go template, and nothing else
+    #[arg(long, requires = "preview", value_parser = format::parse)]
+    format: Option<Format>,
+    /// Use the images of another stack's last successful release, or of the given one, and build nothing
+    #[arg(long, value_name = "STACK[:RELEASE]", conflicts_with = "build")]
+    images_from: Option<ReleaseName>,
     #[command(flatten)]
     pub wait: service::WaitFlags,
     /// With --build, run every step again, even if the source is unchanged
     #[arg(long, requires = "build")]
     no_cache: bool,
+    /// Create or update the preview with this name instead of the stack itself, and print its URL
+    #[arg(long, value_name = "NAME")]
+    preview: Option<String>,
     /// Remove the services that the Compose file no longer has
     #[arg(long)]
     prune: bool,
@@ -61,11 +75,11 @@ pub async fn build_request(
     loaded: &LoadedProject,
     name: &str,
     prune: bool,
-    image_options: ImageOptions,
+    image_options: ImageOptions<'_>,
     with_registry_auth: bool,
     purpose: Purpose,
 ) -> Result<(ApplyStackRequest, BuiltImages)> {
-    let mut stack = loaded.cluster_stack(image_options.build)?;
+    let mut stack = loaded.cluster_stack(image_options.build || image_options.promotion.is_some())?;
     let keep_replicas = loaded.kept_replicas()?;
     compose::stack::apply_defaults(&mut stack, &loaded.project, name);
     withheld::resolve(&reporter::session(client), &loaded.project, &mut stack, purpose).await?;
@@ -73,6 +87,13 @@ pub async fn build_request(
     client::volume_sources::check(client, &stack.services).await?;
     routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
+
+    // An image that is built for a refused preview would outlast it.
+    if image_options.build && before.is_empty() && model::preview::parent_of(name).is_some() {
+        let unbuilt = ApplyStackRequest { stack: Some(stack.clone().into()), ..ApplyStackRequest::default() };
+        plan(client, loaded, unbuilt).await?;
+    }
+
     let built = images::pin(client, loaded, &mut stack.services, &before, image_options).await?;
     client::declared_volumes::check(client, &stack.services, credentials).await?;
     let request = ApplyStackRequest {
@@ -87,27 +108,52 @@ pub async fn build_request(
     Ok((request, built))
 }
 
-/// Deploys a stack and waits for it to converge.
+/// Deploys a stack or one of its previews, and waits for it to converge.
 pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     assume_yes(args.yes);
-    let files = ProjectArgs::for_stack(args.compose_file, &args.stack);
     let mut client = Client::connect_or_start(host).await?;
-    let baseline = if args.build { Some(Baseline::read(&client, &args.stack).await?) } else { None };
+    let preview = PreviewTarget::find(&client, &args.stack, args.preview.as_deref()).await?;
+    let name = preview.as_ref().map_or(&args.stack, |preview| &preview.stack);
+    let baseline = if args.build { Some(Baseline::read(&client, name).await?) } else { None };
+
+    let variables = preview.iter().flat_map(PreviewTarget::variables).collect();
+    let files = ProjectArgs::for_stack(args.compose_file, name).with_environment(args.env_file, variables);
+    let mut loaded = files.load_stack(host)?;
+    if preview.is_some() {
+        PreviewTarget::prepare(&mut loaded);
+    }
+
+    let promotion = match &args.images_from {
+        Some(release) => Some(release.promote(&client, &mut loaded).await?),
+        None => None,
+    };
     let options = ImageOptions {
         build: args.build,
         no_cache: args.no_cache,
         quiet: !args.wait.shows_progress(),
         resolve: args.resolve_image,
+        promotion: promotion.as_ref(),
     };
-    let loaded = files.load_stack(host)?;
     let (mut request, built) =
-        build_request(&mut client, &loaded, &args.stack, args.prune, options, args.with_registry_auth, Purpose::Apply)
-            .await?;
+        build_request(&mut client, &loaded, name, args.prune, options, args.with_registry_auth, Purpose::Apply).await?;
     request.allow_public = args.allow_public;
     request.allow_storage_change = args.allow_storage_change;
 
-    let plan = preflight(&mut client, &loaded, &request, baseline, args.with_registry_auth, &args.wait).await?;
-    submit(&mut client, request, plan, built, &args.wait).await
+    let mut plan = preflight(&mut client, &loaded, &request, baseline, args.with_registry_auth, &args.wait).await?;
+    if args.format.is_some() {
+        plan.reply = Default::default();
+    }
+
+    let result = submit(&mut client, request, plan, built, &args.wait).await;
+    match preview {
+        Some(preview) => preview.conclude(&client, result, args.format.as_ref()).await,
+        None => result,
+    }
+}
+
+async fn plan(client: &Client, loaded: &LoadedProject, request: ApplyStackRequest) -> Result<compose::Plan> {
+    let plan = compose::dry_run::plan(&reporter::session(client), request, false).await;
+    Ok(plan.map_err(|error| routes::locate_rejection(&loaded.project, error))?)
 }
 
 /// Validates the result of [`build_request`], pulls its private images, and returns its plan.
@@ -119,8 +165,7 @@ pub async fn preflight(
     with_registry_auth: bool,
     wait: &service::WaitFlags,
 ) -> Result<compose::Plan> {
-    let plan = compose::dry_run::plan(&reporter::session(client), request.clone(), false).await;
-    let plan = plan.map_err(|error| routes::locate_rejection(&loaded.project, error))?;
+    let plan = plan(client, loaded, request.clone()).await?;
 
     for network in request.stack.as_ref().map(|stack| stack.networks.as_slice()).unwrap_or_default() {
         client::networks::check_not_local(client, &network.name).await?;
@@ -156,7 +201,11 @@ pub async fn submit(
     let reply = client::services::apply_stack(client, request).await.map_err(service::change_failed)?;
     let tagged = built.tag(&reporter::session(client)).await;
     service::print_plan(&plan, wait)?;
-    let is_declared = |service: &Service| names.contains(&service.spec.name);
+    // The managers add the jobs that scrub a preview's data.
+    let is_declared = |service: &Service| {
+        names.contains(&service.spec.name)
+            || service.spec.preview().is_some() && !service.removing && !service.retiring && !service.spec.is_derived()
+    };
     let change = service::StackChange {
         stack: &plan.name,
         release: reply.release,

@@ -55,6 +55,12 @@ pub struct GrantArgs {
     /// Remove a node constraint
     #[arg(long, requires = "stack", value_name = "CONSTRAINT", value_parser = parser("node"))]
     node_rm: Vec<Grant>,
+    /// Allow preview-data: previews that start from a copy of the stack's volumes
+    #[arg(long, requires = "stack", value_name = "PERMISSION", value_parser = parser("allow"))]
+    allow: Vec<Grant>,
+    /// Remove a permission; without preview-data, the previews with copied data are removed
+    #[arg(long, requires = "stack", value_name = "PERMISSION", value_parser = parser("allow"))]
+    allow_rm: Vec<Grant>,
     /// Quota of replicas
     #[arg(long, requires = "stack", value_name = "N")]
     replicas: Option<u64>,
@@ -119,10 +125,20 @@ impl GrantArgs {
                 self.backup_target_rm,
                 self.network_rm,
                 self.node_rm,
+                self.allow_rm,
             ]
             .concat(),
-            add: [self.port, self.address, self.route, self.subnet, self.backup_target, self.network, self.node]
-                .concat(),
+            add: [
+                self.port,
+                self.address,
+                self.route,
+                self.subnet,
+                self.backup_target,
+                self.network,
+                self.node,
+                self.allow,
+            ]
+            .concat(),
             limits: limits.into_iter().filter_map(|(resource, limit)| Some((resource, limit?))).collect(),
         };
 

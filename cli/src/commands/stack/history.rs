@@ -37,7 +37,9 @@ pub async fn history(host: &DaemonTarget, args: HistoryArgs) -> Result<()> {
         return Err(Error::NotFound { kind: "stack with releases", name: args.stack });
     }
     let rows: Vec<Value> = releases.iter().rev().map(|release| row(release, &args.stack)).collect();
-    LISTING.print(&args.format, &rows)
+    let has_commits = releases.iter().any(|release| release.source.is_some());
+    let columns = LISTING.columns.replace("{{.By}}", if has_commits { "{{.By}}\t{{.Commit}}" } else { "{{.By}}" });
+    Listing { columns: &columns, ..LISTING }.print(&args.format, &rows)
 }
 
 fn row(release: &ReleaseSummary, stack: &str) -> Value {
@@ -57,7 +59,7 @@ fn row(release: &ReleaseSummary, stack: &str) -> Value {
         changes.insert(0, format!("rollback to release {}", release.rollback_of));
     }
 
-    let row = json!({
+    let mut row = json!({
         "Release": release.number,
         "Deployed": human::ago(Timestamp(release.at), clock::now()),
         "DeployedAt": Timestamp(release.at).to_rfc3339(),
@@ -67,5 +69,6 @@ fn row(release: &ReleaseSummary, stack: &str) -> Value {
         "Kept": release.kept.join(", "),
         "Changes": changes.join(", "),
     });
+    super::list::add_source(&mut row, release.source.clone().and_then(|it| it.try_into().ok()).as_ref());
     Value::row(&row, Default::default())
 }

@@ -1,8 +1,9 @@
-//! Builds or resolves the images of a stack.
+//! Builds, promotes or resolves the images of a stack.
 
 use client::groups;
 use client::pinned_image::{is_same_container, may_inherit};
 use compose::project::LoadedProject;
+use compose::promotion::Promotion;
 use compose::stack_build::{self, BuiltImages, ImageNames, keep_built_image};
 use compose_spec::Project;
 use model::{Service, ServiceSpec, Timestamp};
@@ -14,8 +15,8 @@ use crate::output::reporter;
 use crate::registry::{ResolveImage, pin_images};
 
 /// How a deployment gets its images.
-#[derive(Debug, Clone, Copy)]
-pub struct ImageOptions {
+#[derive(Clone, Copy, Default)]
+pub struct ImageOptions<'a> {
     /// Whether to build the services that have a `build` section.
     pub build: bool,
     /// Whether builds run every step again, even for an unchanged source.
@@ -24,6 +25,35 @@ pub struct ImageOptions {
     pub quiet: bool,
     /// Applies to the images that are not built.
     pub resolve: ResolveImage,
+    /// The release of another stack whose images take the place of builds and lookups.
+    pub promotion: Option<&'a Promotion>,
+}
+
+/// A release of a stack, written `STACK[:RELEASE]`. Without a number, it is the last one that has succeeded.
+#[derive(Debug, Clone)]
+pub struct ReleaseName {
+    stack: String,
+    number: Option<u64>,
+}
+
+impl std::str::FromStr for ReleaseName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
+        let (stack, number) = text.split_once(':').map_or((text, None), |(stack, number)| (stack, Some(number)));
+        let number = number.map(str::parse).transpose().ok().filter(|_| model::check_project_name(stack).is_ok());
+        let number = number.ok_or("expected a stack, or a stack and a release number such as shop-staging:7")?;
+        Ok(Self { stack: stack.to_owned(), number })
+    }
+}
+
+impl ReleaseName {
+    /// Reads the release, and gives `loaded` its commit.
+    pub async fn promote(&self, client: &Client, loaded: &mut LoadedProject) -> Result<Promotion> {
+        let promotion = Promotion::new(&client::releases::successful(client, &self.stack, self.number).await?);
+        loaded.source = promotion.source(loaded.source.take())?;
+        Ok(promotion)
+    }
 }
 
 /// Pins the images of `services` to digests. `deployed` holds the current services.
@@ -32,7 +62,7 @@ pub async fn pin(
     loaded: &LoadedProject,
     services: &mut [ServiceSpec],
     deployed: &[Service],
-    options: ImageOptions,
+    options: ImageOptions<'_>,
 ) -> Result<BuiltImages> {
     let mut parts = Vec::from_iter(services.iter().flat_map(groups::split));
     let built = pin_parts(client, loaded, &mut parts, deployed, options).await?;
@@ -46,7 +76,7 @@ async fn pin_parts(
     loaded: &LoadedProject,
     services: &mut [ServiceSpec],
     deployed: &[Service],
-    options: ImageOptions,
+    options: ImageOptions<'_>,
 ) -> Result<BuiltImages> {
     // A retiring service may have the image of a release that has failed, so it comes last.
     let (retiring, current): (Vec<_>, Vec<_>) = deployed.iter().partition(|service| service.retiring);
@@ -55,12 +85,17 @@ async fn pin_parts(
         deployed.iter().flat_map(|it| it.update.iter().map(|update| update.started_at).chain([it.revised_at]));
     let changed_at = changes.max().unwrap_or_default();
     let resolver = Resolver { client, before: &before, changed_at, when: options.resolve };
-    if !options.build {
+    if !options.build && options.promotion.is_none() {
         resolver.pin_unbuilt(&loaded.project, services).await?;
         return Ok(BuiltImages::default());
     }
 
     let targets = stack_build::plan(&reporter::session(client), loaded, services, deployed).await?;
+    if let Some(promotion) = options.promotion {
+        let (built, others) = promotion.pin(&reporter::session(client), targets, services).await?;
+        return resolver.pin(others).await.map(|()| built);
+    }
+
     let is_built = |image: &str| targets.iter().any(|target| target.names.contains(image));
     let others = services.iter_mut().filter(|spec| !is_built(&spec.container.image)).collect();
 

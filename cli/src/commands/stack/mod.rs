@@ -7,6 +7,7 @@ mod history;
 mod images;
 mod list;
 mod logs;
+mod preview;
 mod ps;
 mod remove;
 mod rollback;
@@ -23,7 +24,7 @@ use remove::{RemoveArgs, remove};
 use services::{ServicesArgs, list_services};
 
 pub use deploy::{build_request, preflight, submit};
-pub use images::ImageOptions;
+pub use images::{ImageOptions, ReleaseName};
 
 /// Subcommands of `orca stack`.
 #[derive(Debug, Subcommand)]
@@ -32,7 +33,7 @@ pub enum Command {
     Config(config::ConfigArgs),
     /// Create or update a stack from Compose files
     #[command(alias = "up")]
-    Deploy(deploy::DeployArgs),
+    Deploy(Box<deploy::DeployArgs>),
     /// Show or change what the deployers of a stack may use
     Grant(Box<grant::GrantArgs>),
     /// List the releases of a stack, newest first
@@ -68,7 +69,7 @@ impl Command {
 pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Config(args) => config::config(args),
-        Command::Deploy(args) => deploy::deploy(host, args).await,
+        Command::Deploy(args) => deploy::deploy(host, *args).await,
         Command::Grant(args) => grant::grant(host, *args).await,
         Command::History(args) => history::history(host, args).await,
         Command::Logs(args) => logs::logs(host, args).await,

@@ -17,6 +17,9 @@ pub struct RemoveArgs {
     /// Return without waiting for the stack to be gone
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     detach: Option<bool>,
+    /// Remove only the preview with this name of each stack
+    #[arg(long, value_name = "NAME")]
+    preview: Option<String>,
     /// Names of the stacks
     #[arg(required = true)]
     stacks: Vec<String>,
@@ -29,6 +32,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 
     let mut client = Client::connect(host).await?;
     for stack in args.stacks {
+        let stack = args.preview.as_ref().map_or(Ok(stack.clone()), |name| super::preview::stack_name(&stack, name))?;
         let services = services::list_all(&mut client, Some(stack.clone())).await?;
         let objects = labelled_objects(&mut client, &stack).await?;
         // Outside a swarm, the same manager has the Compose projects, which are not stacks.

@@ -49,6 +49,7 @@ fn row(user: &ApiUser) -> Value {
         "Reads": if user.read_all || user.stacks.is_empty() { "all" } else { "stacks" },
         "Status": if now < user.expires_at || overlap_until.is_some() { "active" } else { "expired" },
         "Created": whole_seconds(user.created_at),
+        "CreatedBy": user.created_by,
         "Expires": whole_seconds(user.expires_at),
         "Overlap": overlap_until.map(whole_seconds).unwrap_or_default(),
     });

@@ -1,4 +1,4 @@
-//! `orca user create|ls|renew|revoke`: manages who can connect to the managers over `tcp://`.
+//! `orca user create|ls|renew|revoke|update`: manages who can connect to the managers over `tcp://`.
 
 mod address;
 mod bundle;
@@ -6,6 +6,7 @@ mod create;
 mod list;
 mod renew;
 mod revoke;
+mod update;
 
 use clap::Subcommand;
 
@@ -27,6 +28,8 @@ pub enum UserCommand {
     /// Revoke users and close their connections
     #[command(alias = "rm")]
     Revoke(revoke::RevokeArgs),
+    /// Change a user's role or stacks; its certificates stay valid
+    Update(update::UpdateArgs),
 }
 
 /// Runs an `orca user` subcommand.
@@ -37,5 +40,6 @@ pub async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: UserC
         UserCommand::Ls(args) => list::list(host, args).await,
         UserCommand::Renew(args) => renew::renew(host, &store, args).await,
         UserCommand::Revoke(args) => revoke::revoke(host, args).await,
+        UserCommand::Update(args) => update::update(host, args).await,
     }
 }

@@ -16,8 +16,8 @@ pub struct RemoveArgs {
     /// Make the cluster forget the volume, so that its services start without it; the files stay on the node
     #[arg(long)]
     pub(super) cluster: bool,
-    /// With --cluster, the node whose copy to forget, if several nodes have one
-    #[arg(long, requires = "cluster")]
+    /// Node to remove the volume from, or with --cluster whose copy to forget: ID or hostname
+    #[arg(long)]
     node: Option<String>,
     /// With --cluster, confirm that services may start on an empty volume or on another copy
     #[arg(long, requires = "cluster")]
@@ -30,6 +30,10 @@ pub struct RemoveArgs {
 /// Removes the given volumes. A volume that a container uses cannot be removed.
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
+    if let Some(node) = args.node.as_deref().filter(|_| !args.cluster) {
+        client = crate::commands::node::connect_to(&mut client, node).await?.0;
+    }
+
     let mut failures = 0;
     for volume in args.volumes {
         let removed = if args.cluster {
@@ -45,7 +49,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             Err(error) => {
                 failures += 1;
                 eprintln!("orca: {error}");
-                if matches!(error, Error::Daemon { missing: true, .. }) && !args.cluster {
+                if matches!(error, Error::Daemon { missing: true, .. }) && !args.cluster && args.node.is_none() {
                     name_other_nodes(&mut client, &volume).await;
                 }
             }
@@ -54,7 +58,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
 }
 
-/// Says which other nodes have `volume`, if this one is a manager. Only its own node removes a volume.
+/// Says which other nodes have `volume`, if this one is a manager. Removing one of them would be a guess.
 async fn name_other_nodes(client: &mut Client, volume: &str) {
     if !client.is_in_swarm().await.unwrap_or(false) {
         return;
@@ -64,6 +68,7 @@ async fn name_other_nodes(client: &mut Client, volume: &str) {
 
     let copies = cluster.copies.iter().filter(|copy| copy.name == volume && copy.node.to_string() != own);
     for copy in copies.filter(|copy| cluster.nodes.contains_key(&copy.node)) {
-        eprintln!("Node {} has a volume with that name: run `orca volume rm {volume}` on that node.", copy.hostname);
+        let node = &copy.hostname;
+        eprintln!("Node {node} has a volume with that name: run `orca volume rm --node {node} {volume}`.");
     }
 }

@@ -29,7 +29,11 @@ pub async fn print_named(client: &Client, name: &str) -> Result<bool> {
     let snapshot = fetch(client, Selection::Stack(name)).await?;
     let report = Report::new(&snapshot, Selection::Stack(name));
     if let Some(summary) = describe_stack(&snapshot, name) {
-        let data = if report.rows.is_empty() { "It keeps no data.\n".into() } else { render(&snapshot, &report) };
+        let data = match snapshot.services_of_stack(name).find_map(|it| model::preview::parent_of(it.spec.preview()?)) {
+            Some(parent) => format!("It is a preview of {parent}. Its volumes have no backup, and end with it.\n"),
+            None if report.rows.is_empty() => "It keeps no data.\n".into(),
+            None => render(&snapshot, &report),
+        };
         return format::write(&format!("{summary}\n\n{data}")).map(|()| true);
     }
     if !report.rows.is_empty() {

@@ -94,6 +94,8 @@ messages! {
         labels,
         generic,
         authority,
+        devices: List<Same>,
+        previews: List<Same>,
         volume_plugins: List<Same>,
         missing_volume_plugins: List<Same>,
         volumes: List<Same>,
@@ -137,6 +139,7 @@ messages! {
         read_all,
         certificate,
         created_at: Time,
+        created_by,
         expires_at: Time,
         previous: List<Message>,
     }

@@ -39,6 +39,7 @@ messages! {
         revised_at: Time,
         quarantine: Optional<Message>,
         scaling: OmitDefault,
+        image_check: OmitDefault,
         rebalances,
         granted_nodes: List<Text>,
         slots as skipped_slots & added_slots: Slots,

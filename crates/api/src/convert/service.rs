@@ -75,6 +75,8 @@ messages! {
         external_networks,
         secrets: List<Message>,
         configs: List<Message>,
+        source: Optional<Message>,
+        previews: Optional<Message>,
     }
 
     Autoscale as "autoscale" { min, max, cpu: Optional<Message>, memory: Optional<Message>, concurrency, idle: Nanos }

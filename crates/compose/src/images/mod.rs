@@ -2,6 +2,7 @@
 
 pub mod build;
 pub mod digests;
+pub mod promotion;
 pub mod pull;
 pub mod stack_build;
 pub(crate) mod stale_images;

@@ -10,4 +10,5 @@ pub mod publish;
 pub mod remote;
 mod secret_scan;
 pub mod settings;
+pub mod source;
 pub mod stack;

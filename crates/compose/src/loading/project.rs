@@ -117,6 +117,8 @@ pub struct LoadedProject {
     pub is_daemon_remote: bool,
     /// The proxy variables that containers receive by default.
     pub proxies: Vec<(String, String)>,
+    /// The commit that the files of a stack come from.
+    pub source: Option<model::ReleaseSource>,
     variables_read: BTreeSet<String>,
     files_read: BTreeSet<PathBuf>,
     /// The source of all files, if the project comes from Kubernetes manifests.
@@ -163,6 +165,7 @@ impl LoadedProject {
             env_files: env_files.map(|path| model::path::clean(&path.to_string_lossy())).collect(),
             is_daemon_remote: false,
             proxies: Vec::new(),
+            source: None,
             variables_read: loaded.variables,
             files_read: loaded.files_read,
             conversion: None,
@@ -248,12 +251,13 @@ impl LoadedProject {
     /// Translates the project for deployment to a cluster, where tasks are replaced by rolling updates.
     /// Pass the result to [`withheld::resolve`](crate::withheld::resolve).
     pub fn cluster_stack(&self, builds_images: bool) -> Result<Stack> {
-        self.translate(&TranslateOptions {
+        let stack = self.translate(&TranslateOptions {
             is_stack: true,
             builds_images,
             allows_withheld_secrets: true,
             ..self.translate_options(&[], false, &[])
-        })
+        })?;
+        Ok(Stack { source: self.source.clone(), ..stack })
     }
 
     /// Like [`stack`](Self::stack), but first runs the providers and the model runner, and adds the environment

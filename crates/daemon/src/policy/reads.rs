@@ -43,6 +43,7 @@ pub fn limit<B>(principal: &Principal, request: &mut Request<B>) -> Result<(), S
 const READS: &[(&str, Reads)] = &[
     ("/orca.control.v1.Control/GetCluster", Scoped),
     ("/orca.control.v1.Control/WatchAuditLog", Scoped),
+    ("/orca.control.v1.Control/ListStacks", Scoped),
     ("/orca.control.v1.Control/ListReleases", Scoped),
     ("/orca.control.v1.Control/WaitRelease", Scoped),
     ("/orca.control.v1.Control/GetRelease", Scoped),
@@ -128,6 +129,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.swarm.v1.Swarm/GetSwarm", Public),
     ("/orca.daemon.v1.Daemon/GetDaemon", Public),
     ("/orca.daemon.v1.Daemon/GetState", Denied),
+    ("/orca.daemon.v1.Daemon/GetMetrics", Denied),
 ];
 
 #[cfg(test)]

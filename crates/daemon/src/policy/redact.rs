@@ -55,7 +55,7 @@ redact_fields! {
 }
 
 fn owns(reader: &Principal, stack: Option<&String>) -> bool {
-    reader.role == Role::Deployer && stack.is_some_and(|stack| reader.stacks.contains(stack))
+    reader.role == Role::Deployer && stack.is_some_and(|stack| model::preview::is_covered(&reader.stacks, stack))
 }
 
 fn owns_service(reader: &Principal, spec: &types::ServiceSpec) -> bool {
@@ -201,6 +201,7 @@ impl Redact for types::Release {
         self.services.iter_mut().for_each(|spec| spec.redact(reader));
         if !owns(reader, Some(&self.stack)) {
             drop_optional_private(&mut self.failure, self.public_failure.as_deref());
+            self.previews.iter_mut().flat_map(|it| it.scrub.values_mut()).for_each(|script| *script = REDACTED.into());
         }
     }
 }

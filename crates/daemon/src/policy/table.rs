@@ -20,6 +20,7 @@ pub const TABLE: &[(&str, Rule)] = &[
         VIEWER.restrict::<control::GetClusterRequest>().redact::<control::GetClusterResponse>(),
     ),
     ("/orca.control.v1.Control/WatchAuditLog", VIEWER.redact::<api::types::AuditEvent>()),
+    ("/orca.control.v1.Control/ListStacks", VIEWER),
     ("/orca.control.v1.Control/ListReleases", VIEWER.redact::<control::ListReleasesResponse>()),
     ("/orca.control.v1.Control/WaitRelease", VIEWER.redact::<control::ReleaseSummary>()),
     ("/orca.control.v1.Control/GetRelease", VIEWER.redact::<api::types::Release>()),
@@ -80,6 +81,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/PromoteVolume", ADMIN),
     ("/orca.control.v1.Control/CreateUser", ADMIN),
     ("/orca.control.v1.Control/RenewUser", ADMIN),
+    ("/orca.control.v1.Control/UpdateUser", ADMIN),
     ("/orca.control.v1.Control/ListUsers", ADMIN),
     ("/orca.control.v1.Control/RevokeUser", ADMIN),
     ("/orca.control.v1.Control/UpdateAcme", ADMIN),
@@ -170,6 +172,10 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.backup.v1.NodeBackups/Run", ADMIN),
     ("/orca.backup.v1.NodeBackups/ServeDirectory", ADMIN),
     ("/orca.backup.v1.NodeBackups/InspectDirectory", ADMIN),
+    // The leader's orders to a node, which no listener for clients serves.
+    ("/orca.orders.v1.NodeOrders/CopyVolumes", ADMIN),
+    ("/orca.orders.v1.NodeOrders/RemovePreviewVolumes", ADMIN),
+    ("/orca.orders.v1.NodeOrders/PinImage", ADMIN),
     // Files of containers, which include mounted secrets.
     ("/orca.files.v1.Files/StatPath", ADMIN),
     ("/orca.files.v1.Files/CopyFrom", ADMIN),
@@ -233,6 +239,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     // The daemon process.
     ("/orca.daemon.v1.Daemon/GetDaemon", VIEWER),
     ("/orca.daemon.v1.Daemon/GetState", VIEWER),
+    ("/orca.daemon.v1.Daemon/GetMetrics", VIEWER),
     ("/orca.daemon.v1.Daemon/GetUpgradeStatus", ADMIN),
     ("/orca.daemon.v1.Daemon/ListAuditEvents", ADMIN),
     ("/orca.daemon.v1.Daemon/TestAlertTarget", ADMIN),
@@ -249,6 +256,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("GET /info", VIEWER),
     ("GET /events", VIEWER),
     ("GET /system/df", VIEWER),
+    ("GET /metrics", VIEWER),
     ("GET /containers/json", VIEWER),
     ("GET /containers/{name}/json", VIEWER),
     ("GET /containers/{name}/top", VIEWER),

@@ -156,7 +156,7 @@ impl Authenticator {
         let Ok(socket) = client.as_fd().try_clone_to_owned() else { return };
         let slot = client.slot().clone();
         self.admit(client, user.principal());
-        let rejection = manager.user_rejected(&user.name, certificate).await;
+        let rejection = manager.user_rejected(user, certificate).await;
         self.audit.denial(&user.name, "connection", &format!("from {}: {rejection}", slot.peer().ip()));
         // Closing the slot fails all further I/O, also of data that has already arrived. The shutdown reaches the
         // client, and a handler that is not doing I/O. It fails only if the client has gone.

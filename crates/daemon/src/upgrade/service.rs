@@ -12,6 +12,7 @@ use api::daemon::{
     Caller, GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, GetUpgradeStatusRequest,
     ListAuditEventsRequest, StopRequest, StopResponse, UpgradeRequest, UpgradeResponse, UpgradeStatus,
 };
+use api::daemon::{GetMetricsRequest, GetMetricsResponse};
 use api::daemon::{GetProjectAlertsRequest, ProjectAlerts, TestAlertTargetResponse};
 use api::types::{AuditEvent, NamedAlertTarget};
 use futures::stream::BoxStream;
@@ -24,6 +25,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{compat, trampoline};
 use crate::audit::Recorder;
+use crate::metrics::Metrics;
 use crate::node::ClusterNode;
 use crate::reload::ConfigSource;
 use crate::stop::NodeStop;
@@ -49,6 +51,7 @@ pub struct DaemonApi(Arc<Inner>);
 struct Inner {
     program: PathBuf,
     cluster: Arc<ClusterNode>,
+    metrics: Metrics,
     started_at: Timestamp,
     rollback_reason: String,
     audit: Recorder,
@@ -67,7 +70,7 @@ impl DaemonApi {
     /// Creates the service for a daemon whose binary is at `program`.
     pub(crate) fn new(
         program: PathBuf,
-        cluster: Arc<ClusterNode>,
+        metrics: Metrics,
         upgrade_tx: mpsc::Sender<Staged>,
         is_trial: bool,
         audit: Recorder,
@@ -86,7 +89,8 @@ impl DaemonApi {
         let stop = NodeStop::default();
         Self(Arc::new(Inner {
             program,
-            cluster,
+            cluster: metrics.cluster.clone(),
+            metrics,
             started_at,
             rollback_reason,
             audit,
@@ -179,6 +183,11 @@ impl Daemon for DaemonApi {
 
     async fn get_project_alerts(&self, _: Request<GetProjectAlertsRequest>) -> Result<Response<ProjectAlerts>, Status> {
         crate::alerts::report_projects(&self.0.cluster).await.map(Response::new)
+    }
+
+    async fn get_metrics(&self, _: Request<GetMetricsRequest>) -> Result<Response<GetMetricsResponse>, Status> {
+        let text = self.0.metrics.clone().text().await;
+        Ok(Response::new(GetMetricsResponse { text: String::from_utf8_lossy(&text).into_owned() }))
     }
 
     async fn get_state(&self, _: Request<GetStateRequest>) -> Result<Response<GetStateResponse>, Status> {

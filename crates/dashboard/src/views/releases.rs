@@ -7,6 +7,7 @@ use model::{ReleaseStatus, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::rows::millis;
+use super::stacks::Commit;
 use crate::app::App;
 use crate::error::Result;
 use crate::spec::{self, Action, ObjectDiff};
@@ -24,6 +25,7 @@ pub struct ReleaseRow {
     number: u64,
     at: Option<i64>,
     actor: String,
+    commit: Option<Commit>,
     rollback_of: Option<u64>,
     #[cfg_attr(test, ts(type = "'running' | 'succeeded' | 'paused' | 'rolled back' | 'replaced'"))]
     status: &'static str,
@@ -70,6 +72,7 @@ fn rows(releases: Vec<ReleaseSummary>) -> Vec<ReleaseRow> {
         status: ReleaseStatus::from(release.status()).as_str(),
         failure: Some(explain::failure::plain(&release.failure)).filter(|failure| !failure.is_empty()),
         kept: release.kept,
+        commit: release.source.and_then(|source| source.try_into().ok()).as_ref().map(Commit::new),
         actor: release.actor,
         rollback_of: (release.rollback_of > 0).then_some(release.rollback_of),
         // The managers report every service of the oldest release as created.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use explain::health::ServiceHealth;
-use model::Service;
+use model::{ReleaseSource, Service, preview};
 use serde::Serialize;
 
 use super::rows::{Health, millis};
@@ -31,6 +31,39 @@ pub struct StackRow {
     #[serde(flatten)]
     endpoints: Endpoints,
     updated_at: Option<i64>,
+    /// The commit of the release that runs.
+    commit: Option<Commit>,
+    /// Set if the stack is a preview.
+    preview: Option<PreviewInfo>,
+}
+
+/// The Git commit of a release.
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+#[serde(rename_all = "camelCase")]
+pub struct Commit {
+    id: String,
+    /// The abbreviated ID, which ends in `-dirty` if the checkout had other changes.
+    short: String,
+    subject: String,
+}
+
+impl Commit {
+    pub fn new(source: &ReleaseSource) -> Self {
+        Self { id: source.commit.clone(), short: source.short(), subject: source.subject.clone() }
+    }
+}
+
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+#[serde(rename_all = "camelCase")]
+pub struct PreviewInfo {
+    parent: String,
+    /// The name without that of the parent.
+    name: String,
+    url: String,
+    /// Absent while the preview is being removed.
+    expires_at: Option<i64>,
 }
 
 /// A stack and its services.
@@ -68,7 +101,17 @@ pub fn detail(snapshot: &Snapshot, name: &str) -> Result<StackDetail> {
 
 fn row(snapshot: &Snapshot, name: &str, services: &[&Service]) -> Option<StackRow> {
     let ServiceHealth { running, desired, completed, health, status } = ServiceHealth::of_stack(snapshot, services)?;
+    let summary = snapshot.stacks.get(name);
+    let preview = preview::split(name).zip(summary).map(|((parent, name), summary)| PreviewInfo {
+        parent: parent.to_owned(),
+        name: name.to_owned(),
+        url: summary.url.clone(),
+        expires_at: summary.preview.as_ref().and_then(|preview| millis(preview.expires_at)),
+    });
+
     Some(StackRow {
+        commit: summary.and_then(|summary| summary.source.as_ref()).map(Commit::new),
+        preview,
         name: name.to_owned(),
         kind: if services.iter().any(|service| service.spec.is_swarm()) { "stack" } else { "project" },
         health,

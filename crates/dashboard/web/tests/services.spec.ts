@@ -183,6 +183,24 @@ test("any two releases can be compared", async ({ page, cluster, unique }) => {
   await expect(comparison).toContainText("has no release 99");
 });
 
+test("previews are listed under their parent", async ({ page, cluster, unique }) => {
+  const stack = unique("parent");
+  const web = `{image: "${IMAGE}", x-orca-routes: [{host: ${stack}.test, target: 8000, tls: off}], deploy: {replicas: 0}}`;
+  const file = `{x-orca-preview: {domain: preview.test}, services: {web: ${web}}}`;
+  await cluster.deploy(stack, file);
+  await cluster.deploy(`${stack}--preview-pr-7`, file);
+
+  for (const path of ["/stacks", `/stacks/${stack}`]) {
+    await page.goto(path);
+    await expect(rows(page, `Previews of ${stack}`)).toHaveText([/^pr-7.*http:\/\/pr-7--.*in \dd/]);
+    await expect(rows(page, "Stacks", "--preview-")).toHaveCount(0);
+    await expectAccessible(page);
+  }
+
+  await link(page, "pr-7").click();
+  await expect(page.getByRole("main")).toContainText(`It belongs to ${stack}`);
+});
+
 test("a route shows its certificate and that it has no backend", async ({ page, cluster, unique }) => {
   const name = unique("secure");
   await page.goto(`/routes?q=${name}`);

@@ -22,11 +22,28 @@ pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
     found.extend(snapshot.services().filter_map(|service| rules::service(snapshot, service)));
     found.extend(snapshot.services().filter_map(|service| rules::rollback(snapshot, service)));
     found.extend(snapshot.services().filter_map(rules::maintenance));
+    found.extend(snapshot.services().filter_map(rules::image));
     found.extend(snapshot.certificates.iter().filter_map(|(host, it)| rules::certificate(host, it, snapshot.now)));
     found.extend(crate::protection::findings(snapshot));
 
+    for finding in found.iter_mut().filter(|finding| is_about_preview(snapshot, finding)) {
+        finding.severity = Severity::Info;
+    }
     found.sort_by(|a, b| a.rank().cmp(&b.rank()));
     found
+}
+
+/// Returns whether only a preview has the problem. That is for the author of its pull request, and causes no alert.
+fn is_about_preview(snapshot: &Snapshot, finding: &Finding<'_>) -> bool {
+    match finding.target {
+        Target::Service(it) | Target::Maintenance(it) | Target::Uncovered(it) => it.spec.preview().is_some(),
+        Target::Certificate(host) => snapshot
+            .stacks
+            .values()
+            .filter_map(|stack| stack.preview.as_ref())
+            .any(|it| model::preview::is_own_host(host, &model::preview::main_host(&it.stack, &it.settings.domain))),
+        _ => false,
+    }
 }
 
 impl Finding<'_> {

@@ -151,6 +151,25 @@ fn was_changed_by_user(snapshot: &Snapshot, service: &Service, since: Timestamp)
     snapshot.events().any(|event| event.at > since.0 && !event.actor.is_empty() && ids.contains(&event.id))
 }
 
+/// Reports a tag that could not be checked, or whose newer image was not deployed.
+pub fn image(service: &Service) -> Option<Finding<'_>> {
+    let check = service.current_image_check()?;
+    let name = &service.spec.name;
+    let title = match (check.available.as_str(), check.error.as_str()) {
+        ("", "") => return None,
+        ("", _) => format!("The image of service {name} could not be checked"),
+        (_, "") => format!("Service {name} has a newer image"),
+        _ => format!("Service {name} could not be updated to its newer image"),
+    };
+    Some(Finding {
+        kind: AlertKind::Image,
+        severity: Warning,
+        target: Target::Service(service),
+        title,
+        notes: Vec::new(),
+    })
+}
+
 /// Reports a service in maintenance. Users are not served, but that is deliberate, so it is never critical.
 pub fn maintenance(service: &Service) -> Option<Finding<'_>> {
     let name = &service.spec.name;

@@ -104,7 +104,9 @@ impl<'a> Data<'a> {
 /// Returns the selected data, sorted. With [`Selection::Volume`], it includes the other data of the volume's services.
 pub fn find<'a>(snapshot: &'a Snapshot, selection: Selection<'_>) -> Vec<Data<'a>> {
     let mut found = Inventory::default();
-    for service in snapshot.services().filter(|it| !it.removing && selection.may_include(it)) {
+    for service in
+        snapshot.services().filter(|it| !it.removing && it.spec.preview().is_none() && selection.may_include(it))
+    {
         found.add_service(snapshot, service);
     }
     for node in snapshot.nodes() {

@@ -29,6 +29,7 @@ impl Explainer<'_> {
                 self.describe_autoscaling(service),
                 self.describe_scheduling(service),
                 self.describe_changes(service),
+                Vec::from_iter(describe_image_check(service)),
             ]
             .concat(),
             items: tasks.iter().take(self.limit).map(item).collect(),
@@ -194,6 +195,25 @@ fn describe_traffic(traffic: &model::Traffic) -> Option<String> {
     Some(match names.count() {
         0 => first,
         more => format!("{first} and {more} more"),
+    })
+}
+
+/// Describes what the leader last found for the tag that the service follows.
+fn describe_image_check(service: &Service) -> Option<String> {
+    let check = service.current_image_check()?;
+    let tag = service.spec.image_tag();
+    let stack = service.spec.owning_stack().unwrap_or("STACK");
+    let newer = &check.available;
+    let deploy = format!("To use it, run `orca stack deploy -c FILE {stack}`.");
+
+    Some(match (newer.as_str(), check.error.as_str()) {
+        ("", "") => format!("It follows {tag}, which had not moved at {}.", check.at.to_rfc3339_trimmed()),
+        ("", error) => format!("It follows {tag}, but the last check has failed: {error}."),
+        (_, "") if check.tried.contains(newer) => {
+            format!("The update to {newer} was undone, and is not repeated. {deploy}")
+        }
+        (_, "") => format!("Its tag has moved to {newer}. {deploy}"),
+        (_, error) => format!("Its tag has moved to {newer}, which was not deployed: {error}. {deploy}"),
     })
 }
 

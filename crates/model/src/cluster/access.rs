@@ -43,19 +43,26 @@ impl std::str::FromStr for Role {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Scope(pub BTreeSet<String>);
 
+impl Scope {
+    /// Returns whether `stack` is one of the stacks, or a preview of one.
+    pub fn includes(&self, stack: &str) -> bool {
+        crate::preview::is_covered(&self.0, stack)
+    }
+}
+
 /// The objects that a client may read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadScope {
     /// Every object, including those that belong to no stack.
     All,
-    /// The objects of these stacks.
+    /// The objects of these stacks, and of their previews.
     Stacks(BTreeSet<String>),
 }
 
 impl ReadScope {
     /// Returns whether the scope includes an object of `stack`, or of no stack.
     pub fn includes(&self, stack: Option<&str>) -> bool {
-        self.any(|own| Some(own) == stack)
+        self.any(|own| stack.is_some_and(|stack| own == stack || own == crate::preview::root(stack)))
     }
 
     /// Returns whether the scope is unlimited, or has a stack that `accepts` returns true for.

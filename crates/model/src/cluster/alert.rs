@@ -49,6 +49,8 @@ named! {
         Service = "service",
         Release = "release",
         Job = "job",
+        /// A tag has a newer image, or it could not be checked.
+        Image = "image",
         Certificate = "certificate",
         Backup = "backup",
         Standby = "standby",

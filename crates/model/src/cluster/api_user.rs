@@ -17,6 +17,8 @@ pub struct ApiUser {
     /// The newest certificate of this user (PEM).
     pub certificate: String,
     pub created_at: Timestamp,
+    /// The admin who created the user, in the format of [`crate::AuditEvent::actor`]. Empty if it is not known.
+    pub created_by: String,
     /// When the newest certificate expires.
     pub expires_at: Timestamp,
     /// The certificates that renewals have replaced, oldest first. Each is accepted until its overlap ends.

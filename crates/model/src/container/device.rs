@@ -1,6 +1,6 @@
 //! Host devices, specified by path or by a request that the node resolves from its CDI specs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,39 @@ pub struct DeviceRequest {
 /// The driver name for CDI devices.
 pub const CDI: &str = "cdi";
 
+/// The CDI device kind that `--gpus` resolves to.
+pub const GPU_KIND: &str = "nvidia.com/gpu";
+
 impl DeviceRequest {
+    /// Returns whether the request asks for GPUs of the kind [`GPU_KIND`].
+    pub fn is_for_gpus(&self) -> bool {
+        matches!(self.driver.as_str(), "" | "nvidia") && self.capabilities.iter().any(|capability| capability == "gpu")
+    }
+
+    /// Describes what a node with these CDI `devices` lacks for the request. A request that no node can serve lacks
+    /// nothing, so that the node reports what is wrong with it.
+    pub fn missing_from(&self, devices: &BTreeSet<String>) -> Option<String> {
+        let lacks = |name: String| (!devices.contains(&name)).then(|| format!("no device {name}"));
+        if self.driver == CDI {
+            return self.device_ids.iter().cloned().find_map(lacks);
+        }
+        if !self.is_for_gpus() {
+            return None;
+        }
+        if !self.device_ids.is_empty() {
+            return self.device_ids.iter().find_map(|id| lacks(format!("{GPU_KIND}={id}")));
+        }
+
+        let names = Vec::from_iter(devices.iter().filter_map(|name| name.strip_prefix(GPU_KIND)?.strip_prefix('=')));
+        let numbered = names.iter().filter(|name| name.parse::<u32>().is_ok()).count();
+        if names.is_empty() {
+            return Some("no GPU".into());
+        }
+        usize::try_from(self.count)
+            .is_ok_and(|count| count > numbered)
+            .then(|| format!("fewer than {} GPUs", self.count))
+    }
+
     /// Parses a qualified CDI device name, `vendor.com/class=name`. Returns `None` if `text` has another form.
     #[must_use]
     pub fn cdi(text: &str) -> Option<Self> {

@@ -85,6 +85,10 @@ pub struct NodeDescription {
     /// The SHA-256 digest of the CA certificate that issued the node's certificate. Empty if the node has no
     /// certificate.
     pub authority: Vec<u8>,
+    /// The qualified names of the node's CDI devices, such as `nvidia.com/gpu=0`.
+    pub devices: BTreeSet<String>,
+    /// The previews that have volumes on the node.
+    pub previews: BTreeSet<String>,
     /// The volume plugins that respond on the node.
     pub volume_plugins: BTreeSet<String>,
     /// The volume plugins that do not respond, although containers have mounted their volumes.
@@ -160,6 +164,14 @@ pub enum NodeState {
 }
 
 impl Node {
+    /// The node label that reserves a node if it is `true`. As a label, it survives an update by Docker's clients.
+    pub const RESERVED_LABEL: &str = "io.orca.reserved";
+
+    /// Returns whether the node gets only the services that select it.
+    pub fn is_reserved(&self) -> bool {
+        self.spec.labels.get(Self::RESERVED_LABEL).is_some_and(|value| value == "true")
+    }
+
     /// The node label that makes a worker terminate TLS if its value is `true`.
     pub const TERMINATE_TLS_LABEL: &str = "io.orca.terminate-tls";
 

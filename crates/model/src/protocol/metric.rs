@@ -156,7 +156,7 @@ pub fn exposition(metrics: &[Metric]) -> String {
     text
 }
 
-fn write_labels(text: &mut String, labels: &[(&str, String)]) {
+pub(super) fn write_labels(text: &mut String, labels: &[(&str, String)]) {
     for (index, (name, value)) in labels.iter().enumerate() {
         text.push(if index == 0 { '{' } else { ',' });
         text.push_str(name);

@@ -247,7 +247,7 @@ impl ServiceSpec {
             Err(reason)
         } else if !matches!(self.mode, ServiceMode::Replicated { .. }) {
             Err("autoscaling needs a replicated service, not a job or a global service")
-        } else if !has_route && (autoscale.min == 0 || autoscale.concurrency.is_some()) {
+        } else if !has_route && self.preview().is_none() && (autoscale.min == 0 || autoscale.concurrency.is_some()) {
             Err("autoscaling by concurrency or with min 0 counts the requests of HTTP routes: add a route")
         } else if autoscale.min == 0 && !self.ports.is_empty() {
             Err("a connection to a published port cannot start a replica: remove the ports, or set min to 1")

@@ -3,6 +3,7 @@
 mod autoscale;
 mod diff;
 mod endpoint;
+mod image_updates;
 pub mod job_label;
 mod job_run;
 mod named_endpoint;
@@ -28,6 +29,7 @@ use crate::{ContainerSpec, Meta, MountSource, NetworkMode, PortSpec, PublishMode
 pub use autoscale::*;
 pub use diff::*;
 pub use endpoint::*;
+pub use image_updates::*;
 pub use job_run::*;
 pub use named_endpoint::{ENDPOINTS_ATTRIBUTE, EndpointPort, NamedEndpoint};
 pub use placement::*;
@@ -184,6 +186,11 @@ impl ServiceSpec {
     /// Returns whether the service is part of a Compose project, which belongs to its node and not to a swarm.
     pub fn belongs_to_node(&self) -> bool {
         self.placement.node.is_some()
+    }
+
+    /// Returns the preview that the service belongs to.
+    pub fn preview(&self) -> Option<&str> {
+        self.container.labels.get(crate::preview::LABEL).map(String::as_str)
     }
 
     /// Returns whether this is a [swarm service](ServiceKind::Swarm).
@@ -477,6 +484,7 @@ pub struct Service {
     pub quarantine: Option<crate::Quarantine>,
     pub slots: crate::SlotHistory,
     pub scaling: crate::Scaling,
+    pub image_check: ImageCheck,
 }
 
 impl Service {
@@ -512,6 +520,7 @@ impl Service {
             quarantine: None,
             slots: crate::SlotHistory::default(),
             scaling: crate::Scaling::default(),
+            image_check: ImageCheck::default(),
         }
     }
 

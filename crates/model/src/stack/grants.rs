@@ -24,19 +24,21 @@ pub struct Grants {
     pub backup_targets: BTreeSet<String>,
     /// The constraints that a node must meet to run the stack's confined services.
     pub nodes: Vec<Constraint>,
+    pub permissions: BTreeSet<Permission>,
     pub quota: Quota,
 }
 
 impl Grants {
     /// Returns each grant on its own.
     pub fn items(&self) -> impl Iterator<Item = Grant> {
-        let Self { ports, addresses, routes, subnets, backup_targets, nodes, quota: _ } = self;
+        let Self { ports, addresses, routes, subnets, backup_targets, nodes, permissions, quota: _ } = self;
         (ports.iter().copied().map(Grant::Port))
             .chain(addresses.iter().copied().map(Grant::Address))
             .chain(routes.iter().cloned().map(Grant::Route))
             .chain(subnets.iter().copied().map(Grant::Subnet))
             .chain(backup_targets.iter().cloned().map(Grant::BackupTarget))
             .chain(nodes.iter().cloned().map(Grant::Node))
+            .chain(permissions.iter().copied().map(Grant::Allow))
     }
 
     /// Collects `items`, except for networks.
@@ -49,6 +51,7 @@ impl Grants {
                 Grant::Route(route) => grants.routes.extend([route]),
                 Grant::Subnet(subnet) => grants.subnets.extend([subnet]),
                 Grant::BackupTarget(name) => grants.backup_targets.extend([name]),
+                Grant::Allow(permission) => grants.permissions.extend([permission]),
                 Grant::Node(constraint) if !grants.nodes.contains(&constraint) => grants.nodes.push(constraint),
                 Grant::Node(_) | Grant::Network(_) => {}
             }
@@ -85,11 +88,22 @@ pub enum Grant {
     BackupTarget(String),
     Network(String),
     Node(Constraint),
+    Allow(Permission),
 }
+
+/// Something that a stack may do only if an admin allows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Permission {
+    /// Its previews may start from a copy of its volumes.
+    PreviewData,
+}
+
+string_enum!(Permission, "preview-data", PreviewData = "preview-data");
 
 /// Returns the command that sets `flag` for `stack`. An admin may paste it into a shell, so the value is quoted.
 pub fn command(stack: &str, flag: &str, value: &str) -> String {
     let options = format!("--{flag} {}", crate::shell::quote(value));
+    let stack = crate::preview::root(stack);
     format!("orca stack grant {stack} {options}")
 }
 
@@ -133,7 +147,8 @@ impl Grant {
             }
             "network" => Ok(Self::Network(value.to_owned())),
             "node" => value.parse().map(Self::Node).map_err(invalid),
-            _ => Err(invalid("expected port, address, route, subnet, backup-target, network or node")),
+            "allow" => value.parse().map(Self::Allow).map_err(invalid),
+            _ => Err(invalid("expected port, address, route, subnet, backup-target, network, node or allow")),
         }
     }
 
@@ -147,6 +162,7 @@ impl Grant {
             Self::BackupTarget(name) => ("backup-target", name.clone()),
             Self::Network(name) => ("network", name.clone()),
             Self::Node(constraint) => ("node", constraint.to_string()),
+            Self::Allow(permission) => ("allow", permission.to_string()),
         }
     }
 }
@@ -296,7 +312,14 @@ impl Service {
     /// the image. The stable image counts too, so that an update to the wrong platform takes no node away.
     pub fn may_run_on(&self, node: &Node) -> bool {
         let has_image = [&self.spec, self.stable_spec()].iter().any(|spec| spec.placement.supports_platform(node));
-        has_image && self.spec.placement.unmet(node).is_none() && self.unmet_grant(node).is_none()
+        let is_admitted = !self.is_kept_off(&self.spec.placement, node);
+        has_image && is_admitted && self.spec.placement.unmet(node).is_none() && self.unmet_grant(node).is_none()
+    }
+
+    /// Returns whether `node` is reserved, and neither `placement` nor the stack's node grant selects it.
+    pub fn is_kept_off(&self, placement: &crate::Placement, node: &Node) -> bool {
+        let mut constraints = placement.constraints.iter().chain(&self.granted_nodes);
+        node.is_reserved() && placement.node.is_none() && !constraints.any(|constraint| constraint.selects(node))
     }
 
     /// Describes the stack's node grant, if it restricts the service.

@@ -2,6 +2,7 @@
 
 pub mod file_tree;
 pub mod grants;
+pub mod preview;
 mod release;
 pub mod tenant;
 
@@ -24,4 +25,8 @@ pub struct Stack {
     pub secrets: Vec<SecretSpec>,
     /// Configs that the services use.
     pub configs: Vec<ConfigSpec>,
+    /// The commit that the files come from.
+    pub source: Option<ReleaseSource>,
+    /// How the stack's previews are made. In a preview, the managers replace it with the parent's.
+    pub previews: Option<preview::PreviewSettings>,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::preview::{Preview, PreviewSettings};
 use crate::{ErrorText, NetworkSpec, SecretId, ServiceSpec, Timestamp, string_enum};
 
 /// One deployment of a stack.
@@ -31,6 +32,59 @@ pub struct Release {
     pub failed_at: Timestamp,
     /// The names of the services that the managers did not roll back, because the release may have changed their data.
     pub kept: Vec<String>,
+    /// The commit that was last deployed with these specs.
+    pub source: Option<ReleaseSource>,
+    pub previews: Option<PreviewSettings>,
+}
+
+/// The Git commit that a release was made from, as its client reports it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReleaseSource {
+    /// The full object name, in hexadecimal.
+    pub commit: String,
+    /// The first line of the commit's message.
+    pub subject: String,
+    /// Whether the checkout had changes that the commit lacks.
+    pub is_dirty: bool,
+}
+
+impl ReleaseSource {
+    /// The most characters of a subject.
+    const SUBJECT_MAX: usize = 200;
+
+    /// Describes a commit, with as much of its `subject` as can be shown on a line.
+    pub fn new(commit: &str, subject: &str, is_dirty: bool) -> Self {
+        let subject = subject.chars().filter(|it| !it.is_control()).take(Self::SUBJECT_MAX).collect();
+        Self { commit: commit.to_owned(), subject, is_dirty }
+    }
+
+    /// Returns whether the commit is a SHA-1 or SHA-256 name, and the subject is as [`Self::new`] leaves it.
+    pub fn is_valid(&self) -> bool {
+        matches!(self.commit.len(), 40 | 64)
+            && self.commit.bytes().all(|it| it.is_ascii_hexdigit())
+            && *self == Self::new(&self.commit, &self.subject, self.is_dirty)
+    }
+
+    /// Abbreviates the commit as `git describe --always --dirty` does.
+    pub fn short(&self) -> String {
+        format!("{:.7}{}", self.commit, if self.is_dirty { "-dirty" } else { "" })
+    }
+}
+
+/// What lists show of a stack with releases.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StackSummary {
+    pub name: String,
+    /// The commit of the newest release that was not undone.
+    pub source: Option<ReleaseSource>,
+    /// The commit of the newest release, if that has failed.
+    pub failed_source: Option<ReleaseSource>,
+    /// The domain of the stack's previews. Empty if it allows none.
+    pub preview_domain: String,
+    /// Set if the stack is a preview.
+    pub preview: Option<Preview>,
+    /// The URL of a preview's main route.
+    pub url: String,
 }
 
 /// How far a release has got.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::confinement::is_own_image;
 use crate::grants::Quota;
+use crate::preview;
 
 /// The stacks among which image names are divided. Repositories are in their familiar form.
 #[derive(Debug, Clone, Default)]
@@ -17,7 +18,12 @@ pub struct ImageOwners {
 
 impl ImageOwners {
     /// Returns the stack that owns `repository`. The name `a_b_c` fits the stacks `a` and `a_b`, and the longer wins.
+    /// The images of a preview belong to its parent.
     fn owner(&self, repository: &str) -> Option<&String> {
+        let parent = preview::owner_of_image(repository).map(preview::root);
+        if let Some(known) = parent.and_then(|parent| self.own.get(parent).or_else(|| self.others.get(parent))) {
+            return Some(known);
+        }
         self.own.union(&self.others).filter(|stack| is_own_image(stack, repository)).max_by_key(|stack| stack.len())
     }
 

@@ -117,6 +117,11 @@ impl VolumeMove {
         }
     }
 
+    /// Returns whether the target is reading the source's files.
+    pub fn is_transferring(&self) -> bool {
+        matches!(self.phase, MovePhase::Copying | MovePhase::Verifying)
+    }
+
     /// Returns whether `node` still takes part in the move.
     pub fn involves(&self, node: NodeId) -> bool {
         node == self.source && self.phase <= MovePhase::Cleaning

@@ -140,6 +140,11 @@ impl Volumes {
         here.map(|volume| volume.name.clone()).chain(self.ids().into_keys()).collect()
     }
 
+    /// Returns the previews that have created volumes on this node.
+    pub fn previews(&self) -> BTreeSet<String> {
+        self.records.lock().values().filter_map(|it| it.spec.labels.get(model::preview::LABEL)).cloned().collect()
+    }
+
     /// Returns whether the volume is a bind mount of a host directory, such as a plugin's mount point.
     pub fn is_host_path(&self, name: &str) -> bool {
         match self.get(name).map(|record| Driver::from_spec(name, &record.spec)) {

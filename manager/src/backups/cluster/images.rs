@@ -58,7 +58,7 @@ pub fn references(state: &State) -> BTreeMap<String, Option<String>> {
     let mut references = BTreeMap::new();
     let targets = state.releases.values().filter_map(|all| all.iter().rev().skip(1).find(|it| it.has_succeeded()));
     let specs = state.service_specs().chain(targets.flat_map(|release| &release.services));
-    for spec in specs.filter(|spec: &&ServiceSpec| !spec.is_derived()) {
+    for spec in specs.filter(|spec: &&ServiceSpec| !spec.is_derived() && spec.preview().is_none()) {
         references.extend(spec.images().map(|image| (image.to_owned(), spec.labels.get(CONFINED_LABEL).cloned())));
     }
     references

@@ -45,6 +45,7 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
         return Err(ApplyError::Invalid { kind: "node", name: node.to_string(), reason: reason.into() });
     }
 
+    let saved = &without_previews(saved);
     let mut draft = Draft::new(saved, now, "");
     saved.services.values().for_each(|service| carry_over(&mut draft, service, node));
     one_off::withdraw_one_offs(&mut draft, |_| true);
@@ -231,4 +232,26 @@ fn newest_backup(
     let own = saved.backups.all().filter(|it| !saved.backups.is_adopted(it));
     let newest = own.filter(|it| is_backup_of(it, copy)).filter_map(candidate).max();
     newest.map(|(_, _, repository, backup)| (repository, backup))
+}
+
+/// Returns `saved` without its previews, whose data and images are in no backup.
+fn without_previews(saved: &State) -> State {
+    let mut state = State { previews: Default::default(), ..saved.clone() };
+    for service in saved.services.values() {
+        let Some(stack) = service.spec.preview() else { continue };
+        saved.tasks_of(service.id).for_each(|task| state.drop_task(task.id));
+        saved.volumes.of_service(&service.spec.name).for_each(|copy| state.volumes.remove(&copy.name, copy.node));
+        state.drop_service(service.id);
+        state.pull_credentials.remove(&service.id);
+        state.releases.remove(stack);
+    }
+
+    for node in saved.nodes.values().filter(|node| !node.description.previews.is_empty()) {
+        let is_copy = |name: &String| node.description.previews.iter().any(|it| name.starts_with(&format!("{it}_")));
+        state.nodes.modify(node.id, |it| {
+            it.description.volumes.retain(|name| !is_copy(name));
+            it.description.volume_ids.retain(|name, _| !is_copy(name));
+        });
+    }
+    state
 }

@@ -6,11 +6,13 @@ mod permits;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::convert::Infallible;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use api::client::Transport;
 use api::dispatcher::manager_message::Message as ToAgent;
 use api::dispatcher::{DialRequest, ManagerMessage, TunnelData};
 use api::tunnel::{self, QUEUED_CHUNKS, TICKET_LEN, WINDOW};
@@ -26,6 +28,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
+use tower::util::BoxCloneSyncService;
 use tower_service::Service;
 
 use self::permits::{Permit, Permits, TunnelKey};
@@ -162,6 +165,19 @@ impl NodeProxy {
             response.headers_mut().insert(NODE_HEADER, name_header);
         }
         Ok(response)
+    }
+
+    /// Returns a channel for the leader's own calls to `node`. With a `scope`, they have the rights of such a deployer.
+    pub fn transport(self: &Arc<Self>, node: NodeId, scope: Option<Scope>) -> Transport {
+        let proxy = self.clone();
+        let service = tower::service_fn(move |mut request: Request<Body>| {
+            let proxy = proxy.clone();
+            if let Some(scope) = &scope {
+                request.extensions_mut().insert(scope.clone());
+            }
+            async move { Ok::<_, Infallible>(proxy.call(node, request).await.unwrap_or_else(Status::into_http)) }
+        });
+        Transport::InProcess(BoxCloneSyncService::new(service))
     }
 
     fn name_of(&self, node: NodeId) -> Result<String, Status> {

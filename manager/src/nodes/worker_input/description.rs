@@ -29,6 +29,7 @@ const GENERIC_MAX: usize = 16 << 10;
 const VOLUMES_MAX: usize = 512 << 10;
 const VOLUME_IDS_MAX: usize = 256 << 10;
 const HANDOVERS_MAX: usize = 16 << 10;
+const PREVIEWS_MAX: usize = 64 << 10;
 const PROJECT_BACKUPS_MAX: usize = 64 << 10;
 const PROJECT_HOSTS_MAX: usize = 16 << 10;
 const ATTACHED_MAX: usize = 256 << 10;
@@ -86,6 +87,7 @@ pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) ->
         ("engine labels", kept.labels.len() < sent.labels.len()),
         ("generic resources", kept.generic.len() < sent.generic.len()),
         ("volume plugins", kept.volume_plugins.len() < sent.volume_plugins.len()),
+        ("CDI devices", kept.devices.len() < sent.devices.len()),
         ("volume names", kept.volumes.len() < sent.volumes.len()),
         ("backup policies of projects", kept.project_backups.len() < sent.project_backups.len()),
         ("volumes of projects", kept.project_mounts.len() < sent.project_mounts.len()),
@@ -125,6 +127,8 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         labels,
         generic,
         authority,
+        devices,
+        previews,
         volume_plugins,
         missing_volume_plugins,
         volumes,
@@ -153,6 +157,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         ReservationStatus::Taken(holder) => 64 + claim.container.len() + holder.len(),
         _ => 64 + claim.container.len(),
     };
+    let is_preview = |it: &String| model::check_project_name(it).is_ok() && model::preview::parent_of(it).is_some();
     let volume_ids = volume_ids.into_iter().filter(|(name, _)| is_name(name));
     let owners = anonymous_volume_owners.into_iter();
     let handovers = handovers.into_iter().filter(|(name, _)| is_name(name));
@@ -180,6 +185,8 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         labels: take_bytes(labels, LABELS_MAX / divisor, |(key, value)| key.len() + value.len()).collect(),
         generic: take_bytes(generic, GENERIC_MAX / divisor, |(kind, _)| kind.len()).collect(),
         authority: if authority.len() <= CA_DIGEST_LEN { authority } else { Vec::new() },
+        devices: take_bytes(devices.into_iter().filter(|name| is_name(name)), GENERIC_MAX, String::len).collect(),
+        previews: take_bytes(previews.into_iter().filter(is_preview), PREVIEWS_MAX / divisor, String::len).collect(),
         volume_plugins: volume_plugins.into_iter().filter(|name| is_name(name)).take(VOLUME_PLUGINS_MAX).collect(),
         missing_volume_plugins: missing_volume_plugins
             .into_iter()

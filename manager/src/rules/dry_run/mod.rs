@@ -125,6 +125,7 @@ pub fn dry_run_all(
     let events = apply(&mut draft, &Entry::new(now, commands))?;
     let declared = draft.clone();
     compare(ObjectKind::Route, &routes(state, stack), &routes(&declared, stack), &mut steps);
+    compare(ObjectKind::Config, &preview_settings(state, stack), &preview_settings(&declared, stack), &mut steps);
     touched.extend(service_diff::affected_services(state, &declared, &events));
     touched.extend(avoided_siblings(&declared, &touched));
 
@@ -311,6 +312,12 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
 fn routes<'a>(state: &'a State, stack: &str) -> BTreeMap<String, (ServiceId, &'a model::RouteSpec)> {
     let services = state.services_of_stack(stack).filter(|service| !service.removing);
     services.flat_map(|it| it.spec.routes.iter().map(|route| (route.name(), (it.id, route)))).collect()
+}
+
+/// Returns the stack's settings for previews under the name that a plan shows. They change no service.
+fn preview_settings<'a>(state: &'a State, stack: &str) -> BTreeMap<String, &'a model::preview::PreviewSettings> {
+    let settings = state.newest_release(stack).and_then(|release| release.previews.as_ref());
+    settings.into_iter().map(|settings| ("x-orca-preview".to_owned(), settings)).collect()
 }
 
 /// Appends steps for the stack's objects that were created, updated or removed.

@@ -61,6 +61,10 @@ pub fn rejection_reason(
         return Some(format!("constraint {unmet} not met"));
     }
 
+    if service.is_some_and(|service| state.is_kept_off(service, task, node)) {
+        return Some("reserved for the services that select it".into());
+    }
+
     // The run of a deployer's job outlives a rollback to an admin's spec, so the task's label counts too.
     let label = task.spec.container.labels.get(CONFINED_LABEL).map(String::as_str);
     let stack = label.or_else(|| service?.confined_to());
@@ -74,8 +78,13 @@ pub fn rejection_reason(
         return Some(format!("image supports {}, not {os}/{architecture}", placement.platforms.join(", ")));
     }
 
-    // A project has no other node, and its container reports the driver's own error.
-    if placement.is_none_or(|placement| placement.node.is_none())
+    // A project has no other node, and its container reports the exact error.
+    let can_move = placement.is_none_or(|placement| placement.node.is_none());
+    let mut requests = task.spec.containers().flat_map(|container| &container.device_requests);
+    if can_move && let Some(missing) = requests.find_map(|request| request.missing_from(&node.description.devices)) {
+        return Some(missing);
+    }
+    if can_move
         && let Some(driver) = task
             .spec
             .containers()

@@ -53,6 +53,7 @@ pub fn may_unblock(before: &State, after: &State) -> bool {
     !before.nodes.ptr_eq(&after.nodes)
         || !before.services.ptr_eq(&after.services)
         || !before.networks.ptr_eq(&after.networks)
+        || before.previews != after.previews
         || before.backups.rebuild.as_ref().map(|it| it.awaited_nodes)
             != after.backups.rebuild.as_ref().map(|it| it.awaited_nodes)
         || (&before.cluster, &before.volumes, &before.moves) != (&after.cluster, &after.volumes, &after.moves)

@@ -597,6 +597,11 @@ fn check_prerequisites(state: &State, volumes: &Volumes, task: &Task) -> Result<
     }
 
     let service = state.services.get(&task.service);
+    // A node would create an empty volume for the task.
+    if let Some(reason) = service.and_then(|service| state.preview_hold(service)) {
+        return Err(reason);
+    }
+
     // The constraints of such a revision are gone too. Only the run of a scheduled job outlives its revision.
     if task.run.is_none() && service.is_some_and(|service| !service.may_run_revision(task.spec_version)) {
         return Err("its revision has been replaced".into());

@@ -22,9 +22,7 @@ impl ControlApi {
         if self.store.is_in_safe_mode() && commands.iter().any(starts_tasks) {
             return Err(Status::failed_precondition(model::NodeConditions::SAFE_MODE));
         }
-        if let Some(scope) = &self.scope {
-            admit::admit(state, scope, commands, now())?;
-        }
+        admit::admit_request(state, self.scope.as_ref(), commands, now())?;
         if self.has_backup_targets {
             crate::backups::check_targets(state, commands)?;
         }

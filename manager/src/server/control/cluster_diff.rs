@@ -27,6 +27,7 @@ enum Change {
     Standby(model::StandbyId),
     Repository(model::RepositoryId),
     BackupTarget(String),
+    Stack(String),
     Certificate(String),
     Event(Box<AuditEvent>),
 }
@@ -92,6 +93,9 @@ impl ClusterDiff {
         unsent.extend(changed_keys(&old.backups.targets, &new.backups.targets).into_iter().map(Change::BackupTarget));
         unsent.extend(changed_keys(&old.networks, &new.networks).into_iter().map(Change::Network));
         unsent.extend(changed_keys(&old.standbys, &new.standbys).into_iter().map(Change::Standby));
+        let stacks = changed_keys(&old.releases, &new.releases).into_iter();
+        let stacks = BTreeSet::from_iter(stacks.chain(changed_keys(&old.previews, &new.previews)));
+        unsent.extend(stacks.into_iter().map(Change::Stack));
         unsent.extend(services.into_iter().map(Change::Service));
         unsent.extend(new.audit_log.events_from(old.version + 1).map(|event| Change::Event(Box::new(event.clone()))));
     }
@@ -148,6 +152,10 @@ impl ClusterDiff {
             Change::BackupTarget(name) => {
                 let target = state.backups.targets.get(&name).map(|it| &it.target);
                 put(name, target, &mut update.backup_targets, &mut update.removed_backup_targets)
+            }
+            Change::Stack(name) => {
+                let summary = state.stack_summary(&name);
+                put(name, summary.as_ref(), &mut update.stacks, &mut update.removed_stacks)
             }
             Change::Task(id) => {
                 let delay = self.delays.get(&id).map(ErrorText::public);

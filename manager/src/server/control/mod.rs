@@ -50,18 +50,19 @@ use api::control::{
     ListClusterVolumesRequest, ListClusterVolumesResponse, ListConfigsRequest, ListConfigsResponse,
     ListDnsZonesRequest, ListDnsZonesResponse, ListGrantsRequest, ListGrantsResponse, ListNetworksRequest,
     ListNetworksResponse, ListReleasesRequest, ListReleasesResponse, ListRoutesRequest, ListRoutesResponse,
-    ListSecretsRequest, ListSecretsResponse, ListServicesRequest, ListServicesResponse, ListTasksRequest,
-    ListTasksResponse, ListUsersRequest, ListUsersResponse, LocateContainerRequest, LocateContainerResponse,
-    MoveVolumeRequest, PauseScheduleRequest, PauseScheduleResponse, PlanRequest, PlanResponse, RebalanceRequest,
-    RebalanceResponse, RemoveConfigRequest, RemoveConfigResponse, RemoveNetworkRequest, RemoveNetworkResponse,
-    RemoveNodeRequest, RemoveNodeResponse, RemoveSecretRequest, RemoveSecretResponse, RemoveServiceRequest,
-    RemoveServiceResponse, RemoveStackRequest, RemoveStackResponse, RenewCertificateRequest, RenewCertificateResponse,
-    RenewUserRequest, RevokeUserRequest, RevokeUserResponse, RollbackStackRequest, RollbackStackResponse,
-    RotateCaRequest, RotateCaResponse, RunJobRequest, RunJobResponse, SetFirewallRuleRequest, SetFirewallRuleResponse,
-    SetMaintenanceRequest, SetMaintenanceResponse, StackGrants, UnlockKeyRequest, UnlockKeyResponse, UpdateAcmeRequest,
-    UpdateAcmeResponse, UpdateClusterRequest, UpdateClusterResponse, UpdateConfigRequest, UpdateConfigResponse,
-    UpdateDnsZoneRequest, UpdateDnsZoneResponse, UpdateNodeRequest, UpdateNodeResponse, UpdateSecretRequest,
-    UpdateSecretResponse, UpdateServiceRequest, UpdateServiceResponse, WatchAuditLogRequest, WatchClusterRequest,
+    ListSecretsRequest, ListSecretsResponse, ListServicesRequest, ListServicesResponse, ListStacksRequest,
+    ListStacksResponse, ListTasksRequest, ListTasksResponse, ListUsersRequest, ListUsersResponse,
+    LocateContainerRequest, LocateContainerResponse, MoveVolumeRequest, PauseScheduleRequest, PauseScheduleResponse,
+    PlanRequest, PlanResponse, RebalanceRequest, RebalanceResponse, RemoveConfigRequest, RemoveConfigResponse,
+    RemoveNetworkRequest, RemoveNetworkResponse, RemoveNodeRequest, RemoveNodeResponse, RemoveSecretRequest,
+    RemoveSecretResponse, RemoveServiceRequest, RemoveServiceResponse, RemoveStackRequest, RemoveStackResponse,
+    RenewCertificateRequest, RenewCertificateResponse, RenewUserRequest, RevokeUserRequest, RevokeUserResponse,
+    RollbackStackRequest, RollbackStackResponse, RotateCaRequest, RotateCaResponse, RunJobRequest, RunJobResponse,
+    SetFirewallRuleRequest, SetFirewallRuleResponse, SetMaintenanceRequest, SetMaintenanceResponse, StackGrants,
+    UnlockKeyRequest, UnlockKeyResponse, UpdateAcmeRequest, UpdateAcmeResponse, UpdateClusterRequest,
+    UpdateClusterResponse, UpdateConfigRequest, UpdateConfigResponse, UpdateDnsZoneRequest, UpdateDnsZoneResponse,
+    UpdateNodeRequest, UpdateNodeResponse, UpdateSecretRequest, UpdateSecretResponse, UpdateServiceRequest,
+    UpdateServiceResponse, UpdateUserRequest, UpdateUserResponse, WatchAuditLogRequest, WatchClusterRequest,
     WatchStackRequest,
 };
 use api::read_scope;
@@ -400,6 +401,10 @@ impl Control for ControlApi {
         Ok(Response::new(users::list(&self.store.snapshot(), request.into_inner().name.as_deref())))
     }
 
+    async fn update_user(&self, request: Request<UpdateUserRequest>) -> Result<Response<UpdateUserResponse>, Status> {
+        users::update(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
     async fn revoke_user(&self, request: Request<RevokeUserRequest>) -> Result<Response<RevokeUserResponse>, Status> {
         users::revoke(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
@@ -503,6 +508,10 @@ impl Control for ControlApi {
         request: Request<WatchAuditLogRequest>,
     ) -> Result<Response<Self::WatchAuditLogStream>, Status> {
         Ok(Response::new(audit::read(self.store.clone(), read_scope::of(&request), request.into_inner())))
+    }
+
+    async fn list_stacks(&self, request: Request<ListStacksRequest>) -> Result<Response<ListStacksResponse>, Status> {
+        self.read(request, |state, request| Ok(stacks::list(state, request.name.as_deref()))).await
     }
 
     async fn list_releases(

@@ -158,9 +158,9 @@ pub fn dry_run_reply(
         result.map_err(|refusal| to_status(&refusal.into()))?;
 
     // A changed secret can affect another stack's service, and the digest of its image gives access.
-    if let Some(Scope(stacks)) = scope {
+    if let Some(scope) = scope {
         let specs = state.services.values().map(|service| &service.spec);
-        let foreign = specs.filter(|spec| spec.owning_stack().is_none_or(|owner| !stacks.contains(owner)));
+        let foreign = specs.filter(|spec| spec.owning_stack().is_none_or(|owner| !scope.includes(owner)));
         let hidden = BTreeSet::from_iter(foreign.map(|spec| spec.name.as_str()));
         services.retain(|service| !hidden.contains(service.name.as_str()));
         interrupted.retain(|name| !hidden.contains(name.as_str()));

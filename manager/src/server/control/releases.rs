@@ -58,6 +58,7 @@ fn summary(release: &Release) -> ReleaseSummary {
         failure,
         public_failure,
         kept: release.kept.clone(),
+        source: release.source.clone().map(Into::into),
     }
 }
 

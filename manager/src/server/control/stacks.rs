@@ -1,7 +1,8 @@
-//! Applies and removes stacks.
+//! Lists, applies and removes stacks.
 
 use api::control::{
-    ApplyStackRequest, ApplyStackResponse, Recreate as WireRecreate, RemoveStackRequest, RemoveStackResponse,
+    ApplyStackRequest, ApplyStackResponse, ListStacksResponse, Recreate as WireRecreate, RemoveStackRequest,
+    RemoveStackResponse,
 };
 use tonic::Status;
 
@@ -10,6 +11,12 @@ use super::{ControlApi, Overrides, releases, to_status};
 use crate::raft::store::id_source;
 use crate::stacks::commands::deploy::changed_services;
 use crate::state::{ApplyStack, Command, Recreate, State};
+
+/// Lists the stacks that have releases, or only the one with this `name`.
+pub fn list(state: &State, name: Option<&str>) -> ListStacksResponse {
+    let names = state.releases.keys().filter(|stack| name.is_none_or(|name| name == *stack));
+    ListStacksResponse { stacks: names.filter_map(|stack| state.stack_summary(stack)).map(Into::into).collect() }
+}
 
 fn recreate(number: i32) -> Result<Recreate, Status> {
     match WireRecreate::try_from(number) {

@@ -1,11 +1,11 @@
-//! Creates, renews, lists and revokes users.
+//! Creates, changes, renews, lists and revokes users.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use api::control::{
     CreateUserRequest, CreateUserResponse, ListUsersResponse, RenewUserRequest, RevokeUserRequest, RevokeUserResponse,
-    UserCertificateRequest,
+    UpdateUserRequest, UpdateUserResponse, UserCertificateRequest,
 };
 use model::{ApiUser, UserCertificate};
 use tonic::Status;
@@ -13,7 +13,7 @@ use tonic::Status;
 use super::{ControlApi, to_status};
 use crate::nodes::ca::users::{issue_client, new_ca};
 use crate::raft::store::now;
-use crate::state::{Command, State, UserCa};
+use crate::state::{Command, State, UpdateUser, UserCa};
 
 const TTL_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3650 * 24 * 3600);
 /// The shortest overlap when users renew themselves. Their connection must outlast the response.
@@ -50,7 +50,7 @@ fn issue(
 
 pub async fn create(api: &ControlApi, request: CreateUserRequest) -> Result<CreateUserResponse, Status> {
     let CreateUserRequest { name, role, stacks, read_all, certificate } = request;
-    let role = role.parse::<model::access::Role>().map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let role = parse_role(&role)?;
 
     let _guard = api.settings_lock.lock().await;
     let (certificate, ca) = issue(&api.store.snapshot(), &name, certificate)?;
@@ -61,10 +61,22 @@ pub async fn create(api: &ControlApi, request: CreateUserRequest) -> Result<Crea
         read_all,
         certificate: certificate.pem,
         created_at: now(),
+        created_by: api.request_meta.actor.clone(),
         expires_at: certificate.expires_at,
         previous: Vec::new(),
     };
     commit(api, &name, Command::CreateUser { user: Box::new(user), ca }).await
+}
+
+fn parse_role(text: &str) -> Result<model::access::Role, Status> {
+    text.parse::<model::access::Role>().map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+pub async fn update(api: &ControlApi, request: UpdateUserRequest) -> Result<UpdateUserResponse, Status> {
+    let UpdateUserRequest { name, role, add_stacks, remove_stacks, read_all } = request;
+    let role = role.as_deref().map(parse_role).transpose()?;
+    api.propose(Command::UpdateUser(Box::new(UpdateUser { name, role, add_stacks, remove_stacks, read_all }))).await?;
+    Ok(UpdateUserResponse {})
 }
 
 pub async fn renew(api: &ControlApi, request: RenewUserRequest) -> Result<CreateUserResponse, Status> {
@@ -102,11 +114,13 @@ pub fn list(state: &State, name: Option<&str>) -> ListUsersResponse {
 pub async fn revoke(api: &ControlApi, request: RevokeUserRequest) -> Result<RevokeUserResponse, Status> {
     let RevokeUserRequest { name, all } = request;
     if !all {
-        api.propose(Command::RevokeUser { name: name.clone() }).await?;
-        return Ok(RevokeUserResponse { revoked: vec![name] });
+        let applied = api.propose(Command::RevokeUser { name: name.clone() }).await?;
+        let created = applied.after.users.by_name.values().filter(|user| user.created_by == name);
+        let created = created.map(|user| user.name.clone()).collect();
+        return Ok(RevokeUserResponse { revoked: vec![name], created });
     }
     // Without the lock, a concurrent `create` could store the deleted CA again.
     let _guard = api.settings_lock.lock().await;
     let applied = api.propose(Command::RevokeAllUsers).await?;
-    Ok(RevokeUserResponse { revoked: applied.before.users.by_name.keys().cloned().collect() })
+    Ok(RevokeUserResponse { revoked: applied.before.users.by_name.keys().cloned().collect(), created: Vec::new() })
 }

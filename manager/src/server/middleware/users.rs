@@ -65,13 +65,15 @@ impl AuthProxyLayer {
         self.shared.store.snapshot().users.authenticate(name, certificate, now()).cloned()
     }
 
-    /// Waits until the `certificate` (PEM) of an authenticated user loses access, and returns the reason.
-    pub async fn user_rejected(&self, name: &str, certificate: &str) -> UserRejection {
+    /// Waits until the `certificate` (PEM) of an `admitted` user loses the access that it had, and returns the reason.
+    pub async fn user_rejected(&self, admitted: &ApiUser, certificate: &str) -> UserRejection {
+        let name = admitted.name.as_str();
         let store = &self.shared.store;
         let rejected = async {
             let mut changes = store.watch();
             loop {
                 let remaining = match store.snapshot().users.authenticate(name, certificate, now()) {
+                    Ok(user) if user.principal() != admitted.principal() => return UserRejection::Changed,
                     Ok(user) => user.expiry_of(certificate).map_or(CONFIRM_INTERVAL, |at| at.since(now())),
                     Err(rejection) => return rejection,
                 };

@@ -2,8 +2,10 @@
 //!
 //! - `sample`: what the state and the reports say about one service now
 //! - `history`: turns a service's samples into a count
+//! - `previews`: stops and starts the services of a preview together
 
 mod history;
+pub(crate) mod previews;
 mod sample;
 #[cfg(test)]
 mod tests;
@@ -26,6 +28,7 @@ pub type Reports = BTreeMap<NodeId, Arc<LoadReport>>;
 #[derive(Debug, Default)]
 pub struct Autoscaler {
     services: BTreeMap<ServiceId, History>,
+    previews: previews::Activity,
 }
 
 impl Autoscaler {
@@ -34,9 +37,10 @@ impl Autoscaler {
     pub fn step(&mut self, state: &State, reports: &Reports, now: Duration) -> Vec<ScaleService> {
         let mut known = std::mem::take(&mut self.services);
         let mut changes = wake(state, reports);
+        changes.extend(self.previews.step(state, reports, now));
         let authenticators = LazyCell::new(|| authenticators(state));
 
-        for service in state.autoscaled_services().filter(|service| may_scale(state, service)) {
+        for service in state.autoscaled_services().filter(|it| it.spec.preview().is_none() && may_scale(state, it)) {
             // Requests to its own routes do not show that a service is needed for these.
             let is_needed = service.wakes_on_request()
                 && (service.has_new_target()
@@ -61,7 +65,11 @@ pub fn wake(state: &State, reports: &Reports) -> Vec<ScaleService> {
     };
 
     let idle = state.autoscaled_services().filter(|service| service.is_idle() && may_scale(state, service));
-    idle.filter(is_awaited).map(|service| change(service, 1, "a request arrived".into())).collect()
+    let (of_previews, others): (Vec<_>, Vec<_>) = idle.filter(is_awaited).partition(|it| it.spec.preview().is_some());
+    let stacks = BTreeSet::from_iter(of_previews.iter().filter_map(|service| service.spec.preview()));
+
+    let woken = others.into_iter().chain(stacks.into_iter().flat_map(|stack| previews::next_to_start(state, stack)));
+    woken.map(|service| change(service, 1, "a request arrived".into())).collect()
 }
 
 fn change(service: &Service, to: u32, reason: String) -> ScaleService {

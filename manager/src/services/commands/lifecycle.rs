@@ -320,9 +320,10 @@ pub(crate) fn remove_service(draft: &mut Draft, id: ServiceId, expected_version:
     Ok(())
 }
 
-/// Deletes a stack's releases once it has no services left.
+/// Deletes a stack's releases, and its record as a preview, once it has no services left.
 pub(super) fn delete_releases_if_empty(draft: &mut Draft, stack: &str) {
     if draft.state.services_of_stack(stack).next().is_none() {
         draft.state.releases.remove(stack);
+        super::previews::forget_preview(draft, stack);
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod jobs;
 pub(crate) mod lifecycle;
 pub(crate) mod maintenance;
 pub(crate) mod one_off;
+pub(crate) mod previews;
 pub(crate) mod pull_credentials;
 pub(crate) mod removed_replicas;
 pub(crate) mod replica_volumes;

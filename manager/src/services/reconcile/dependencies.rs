@@ -43,6 +43,10 @@ pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
     if service.create_only && service.spec.is_derived() && state.tasks_of(service.id).all(|it| it.node.is_some()) {
         return DependencyStatus::Waiting("waiting for its client to attach".into());
     }
+    if let Some(reason) = state.preview_hold(service) {
+        return DependencyStatus::Waiting(reason);
+    }
+
     if let Some(old) = state.predecessor_of(service) {
         return DependencyStatus::Waiting(format!("waiting for the removal of service {}", old.spec.name));
     }

@@ -169,7 +169,7 @@ pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
 /// Returns whether the task must leave its node, because the node is drained, no longer satisfies the placement
 /// constraints, or has lost reserved resources. As in SwarmKit's constraint enforcer, changes to a paused node evict
 /// nothing. A task is held only to the constraints of its revision. A node that shuts down evicts what can move.
-/// A node outside the stack's grant counts as drained.
+/// A node outside the stack's grant counts as drained, and a reservation as a constraint.
 pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
@@ -180,7 +180,8 @@ pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
         _ if service.unmet_grant(node).is_some() => true,
         Availability::Pause => false,
         Availability::Active => {
-            is_governed && placement.unmet(node).is_some() || capacity::is_exceeded_by(state, node, task)
+            is_governed && (placement.unmet(node).is_some() || state.is_kept_off(service, task, node))
+                || capacity::is_exceeded_by(state, node, task)
         }
     };
     runs && (node.is_some_and(is_ineligible) || evacuation::must_leave(state, service, task))

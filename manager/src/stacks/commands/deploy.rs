@@ -8,10 +8,11 @@ use model::{
 
 use super::needs::Cause;
 use super::releases::Origin;
-use super::{needs, orphans, releases, validate};
+use super::{needs, orphans, previews, releases, validate};
 use crate::routes::certificates::backend_cas;
 use crate::routes::checks;
 use crate::services::commands::changed_objects::ChangedObjects;
+use crate::services::commands::previews::forget_preview;
 use crate::services::commands::revisions::{self, recreation};
 use crate::services::commands::{
     canary, conflicts, jobs, one_off, removed_replicas, schedules, secrets, service_writes, stack_label, task_writes,
@@ -41,6 +42,8 @@ pub fn changed_services(before: &State, after: &State, apply: &ApplyStack) -> St
         let old = before.service_named(&spec.name);
         let new = after.service_named(&spec.name);
         match (old, new) {
+            // A preview leaves out scheduled jobs.
+            (None, None) => {}
             (None, _) => changes.created.push(key),
             (Some(old), Some(new)) if is_same(old, new) => changes.unchanged.push(key),
             _ => changes.updated.push(key),
@@ -60,9 +63,12 @@ fn is_same(old: &Service, new: &Service) -> bool {
 }
 
 pub(crate) fn apply_stack(draft: &mut Draft, apply: &ApplyStack) -> Result<(), ApplyError> {
+    model::check_project_name(&apply.stack.name)?;
+    validate::check_settings(&apply.stack)?;
+    previews::begin_deployment(draft, &apply.stack)?;
+
     let before = draft.state.clone();
     let mut ids = apply.ids;
-    model::check_project_name(&apply.stack.name)?;
     super::validate::check_members(&apply.stack)?;
     validate::check_same_kind(&draft.state, &apply.stack)?;
     if let Some(expected_version) = apply.expected_version {
@@ -430,8 +436,18 @@ pub(crate) fn remove_stack(draft: &mut Draft, stack: &str, keys: &[String]) -> R
     if draft.state.services_of_stack(stack).all(|service| service.removing) {
         service_writes::forget_services(draft, |spec| spec.owning_stack() == Some(stack));
         one_off::withdraw_one_offs(draft, |job| job.spec.owning_stack() == Some(stack));
+        if draft.state.previews.contains_key(stack) {
+            forget_preview(draft, stack);
+            releases::announce_release(draft, stack);
+        }
     }
     Ok(())
+}
+
+/// Removes a preview, unless a deployment has changed when it expires.
+pub(crate) fn end_preview(draft: &mut Draft, stack: &str, expires_at: model::Timestamp) -> Result<(), ApplyError> {
+    let is_current = draft.state.previews.get(stack).is_some_and(|preview| preview.expires_at == expires_at);
+    if is_current { remove_stack(draft, stack, &[]) } else { Ok(()) }
 }
 
 /// Gives `spec` the restart counter of the revision whose containers it has, so that it restarts nothing.

@@ -4,6 +4,7 @@ pub(crate) mod adoption;
 pub(crate) mod deploy;
 mod needs;
 mod orphans;
+pub(crate) mod previews;
 mod releases;
 pub(crate) mod rollback;
 mod validate;

@@ -21,6 +21,7 @@ pub(super) enum Origin<'a> {
 }
 
 /// Records the stack's current specs as a new release, unless the change from `before` only repeats the last one.
+/// That one then gets the new commit.
 /// Projects created by `orca up` have no releases, because their Compose files are the source of truth.
 pub(super) fn record_release(
     draft: &mut Draft,
@@ -46,6 +47,13 @@ pub(super) fn record_release(
     let services = Vec::from_iter(members.iter().filter_map(|it| snapshot(&draft.state, it, is_declared(it))));
 
     let networks = draft.state.networks.values().map(|network| &network.spec);
+    let (source, previews) = match origin {
+        Origin::Deployment(apply) => (apply.stack.source.clone(), apply.stack.previews.clone()),
+        Origin::Rollback(number) => {
+            let restored = before.releases_of(stack).find(|release| release.number == number);
+            restored.map(|release| (release.source.clone(), release.previews.clone())).unwrap_or_default()
+        }
+    };
     let release = Release {
         stack: stack.to_owned(),
         number: continued.as_ref().map_or(releases.back().map_or(1, |last| last.number + 1), |it| it.number),
@@ -57,6 +65,9 @@ pub(super) fn record_release(
         networks: networks.filter(|spec| spec.stack.as_deref() == Some(stack)).cloned().collect(),
         keep_replicas: keep_replicas.to_vec(),
         is_partial: matches!(origin, Origin::Deployment(apply) if !apply.deferred.is_empty()),
+        source,
+        // A preview has no previews.
+        previews: previews.filter(|_| model::preview::parent_of(stack).is_none()),
         ..Release::default()
     };
 
@@ -66,12 +77,17 @@ pub(super) fn record_release(
         matches!(last.status, ReleaseStatus::Running | ReleaseStatus::Succeeded)
             && last.failure.is_none()
             && last.keep_replicas == release.keep_replicas
+            && last.previews == release.previews
             && with_failure_actions(last, &release).is_equivalent_to(&release)
     };
     if continued.is_none() && members.iter().all(is_at_rest) && releases.back().is_some_and(is_repeated) {
-        if let Some(last) = releases.back_mut().filter(|last| !last.is_equivalent_to(&release)) {
-            *last = Arc::new(with_failure_actions(last, &release));
+        let Some(last) = releases.back_mut() else { return };
+        let source = release.source.clone().or_else(|| last.source.clone());
+        let amended = Release { source, ..with_failure_actions(last, &release) };
+        if amended != **last {
+            *last = Arc::new(amended);
             draft.state.releases.insert(stack.to_owned(), releases);
+            announce_release(draft, stack);
         }
         return;
     }

@@ -120,6 +120,18 @@ fn find_cycle_edge<'a>(mut unvisited: BTreeMap<&'a str, &'a Service>) -> Option<
     None
 }
 
+/// Checks the commit and the settings for previews, which the release stores.
+pub(super) fn check_settings(stack: &Stack) -> Result<(), ApplyError> {
+    let invalid = |reason: String| Err(ApplyError::Invalid { kind: "stack", name: stack.name.clone(), reason });
+    if stack.source.as_ref().is_some_and(|source| !source.is_valid()) {
+        return invalid("its commit is malformed".into());
+    }
+    match stack.previews.as_ref().and_then(|settings| settings.violation()) {
+        Some((key, reason)) => invalid(format!("x-orca-preview.{key}: {reason}")),
+        None => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use model::{DependencyCondition, ServiceSpec, Stack, StackMember};

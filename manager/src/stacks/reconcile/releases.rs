@@ -1,6 +1,7 @@
 //! Decides when a release of a stack has succeeded or failed, and rolls a failed one back as a whole.
 
 use model::confinement::CONFINED_LABEL;
+use model::preview::PreviewPhase;
 use model::{
     ErrorText, FailureAction, Release, ReleaseStatus, RollbackSecrets, Service, ServiceSpec, Task, TaskState,
     Timestamp, UpdateStatus,
@@ -67,6 +68,11 @@ fn judge(
 
         let kept = storage_check::kept_services(state, release, good, now, plan)?;
         return Some(Verdict::RollBack { failure: failure.clone(), kept, ids: IdSource::new(ids.next_id()) });
+    }
+
+    let preview = state.previews.get(&release.stack);
+    if let Some(error) = preview.filter(|it| it.phase == PreviewPhase::CopyFailed).and_then(|it| it.error.as_ref()) {
+        return Some(Verdict::Paused(error.quote(|error| format!("cannot copy the data: {error}"))));
     }
 
     let mut is_pending = false;
@@ -158,6 +164,10 @@ fn outcome(
     now: Timestamp,
     plan: &mut Plan,
 ) -> Outcome {
+    if state.preview_hold(service).is_some() {
+        return Outcome::Pending;
+    }
+
     let reason = |update: &UpdateStatus| update.reason.clone().unwrap_or_else(|| update.message.clone());
     let awaits_promotion = service.is_in_canary() && service.canary().is_some_and(|it| !it.phase.is_rejected());
 
@@ -191,7 +201,9 @@ fn outcome(
             Some(_) => first_revision::task_failure(state, service),
             None => first_revision::crash_loop(state, service, &release.stack),
         };
-        let failure = crash.or_else(|| first_revision::final_failure(state, service, release.at, now, plan));
+        // The copy and the scrub of a preview's data do not count against the deadline.
+        let since = state.preview_of(service).map_or(release.at, |preview| preview.since.max(release.at));
+        let failure = crash.or_else(|| first_revision::final_failure(state, service, since, now, plan));
         failure.map_or(Outcome::Pending, Outcome::Failed)
     } else {
         Outcome::Succeeded

@@ -36,6 +36,7 @@ impl TryFrom<wire::State> for State {
             configs,
             audit_log,
             releases,
+            previews,
             grants,
             alerts,
             requests,
@@ -123,6 +124,9 @@ impl TryFrom<wire::State> for State {
             state.releases.entry(release.stack.clone()).or_default().push_back(Arc::new(release));
         }
 
+        for preview in previews {
+            state.previews.insert(preview.stack.clone(), Arc::new(preview.try_into()?));
+        }
         for service in former_services {
             let service = model::Service::try_from(service)?;
             state.former_services.insert(service.spec.name.clone(), Arc::new(service));

@@ -164,6 +164,7 @@ pub static TABLES: &[&dyn AnyTable] = &[
     indexed!(7, "types.v1.Network", types::Network, model::Network, networks, put_network, drop_network),
     indexed!(8, "types.v1.Secret", types::Secret, model::Secret, secrets, put_secret, drop_secret),
     indexed!(9, "types.v1.Config", types::Config, model::Config, configs, put_config, drop_config),
+    map!(133, "types.v1.Preview", types::Preview, previews),
     map!(190, "types.v1.ApiUser", types::ApiUser, users.by_name),
     optional!(191, "log.v1.UserCa", wire::UserCa, users.ca),
     map!(210, "backup.v1.StoredTarget", backup::StoredTarget, backups.targets),

@@ -19,7 +19,7 @@ type Missing = (Grant, &'static str);
 
 /// Describes how an admin shares `object` with `stack`.
 pub fn sharing(object: &str, stack: &str) -> String {
-    let label = format!("the label {SHARED_WITH_LABEL}={stack}");
+    let label = format!("the label {SHARED_WITH_LABEL}={}", model::preview::root(stack));
     match object.strip_prefix("network ") {
         Some(name) => format!("`{}`, or in a stack file with {label}", command(stack, "network", name)),
         None => label,

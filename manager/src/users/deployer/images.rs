@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::grants::{Quota, command};
+use model::preview::is_covered;
 use model::tenant::{ImageOwners, Tenant};
 use model::{NodeId, ServiceSpec};
 use oci::Reference;
@@ -30,7 +31,7 @@ pub fn check(state: &State, scope: &Scope, spec: &ServiceSpec, stack: &str) -> V
 
 fn owners(state: &State, own: &BTreeSet<String>) -> ImageOwners {
     let known = BTreeSet::from_iter(known_stacks(state).chain(state.grants.keys().map(String::as_str)));
-    let others = known.into_iter().filter(|stack| !own.contains(*stack));
+    let others = known.into_iter().filter(|stack| !is_covered(own, stack));
     ImageOwners { own: own.clone(), others: others.map(str::to_owned).collect(), reserved: reserved_names(state, own) }
 }
 
@@ -38,7 +39,7 @@ fn owners(state: &State, own: &BTreeSet<String>) -> ImageOwners {
 fn reserved_names(state: &State, own: &BTreeSet<String>) -> BTreeSet<String> {
     let mut services = BTreeSet::new();
     for spec in state.service_specs().chain(state.release_specs()).filter(|spec| !spec.belongs_to_node()) {
-        let Some(stack) = spec.owning_stack().filter(|stack| !own.contains(*stack)) else { continue };
+        let Some(stack) = spec.owning_stack().filter(|stack| !is_covered(own, stack)) else { continue };
         let members = spec.group.members().map(|member| member.name.as_str());
         services.extend(members.chain([spec.key()]).map(|key| (stack, key)));
     }

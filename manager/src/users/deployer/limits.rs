@@ -23,11 +23,18 @@ pub fn check(spec: &ServiceSpec) -> Verdict {
     spec.volume_policies.values().try_for_each(check_volume_policy)?;
 
     check_each(&spec.container, &spec.group, check_sizes)?;
-    forbid([(
-        spec.schedule.as_ref().is_some_and(repeats_within_a_minute),
-        "deploy.x-orca-schedule",
-        "a schedule with more than one run in a minute",
-    )])
+    forbid([
+        (
+            spec.schedule.as_ref().is_some_and(repeats_within_a_minute),
+            "deploy.x-orca-schedule",
+            "a schedule with more than one run in a minute",
+        ),
+        (
+            spec.image_updates().is_some_and(|updates| repeats_within_a_minute(&updates.schedule)),
+            "x-orca-update",
+            "more than one check of an image in a minute",
+        ),
+    ])
 }
 
 fn check_sizes(container: &ContainerSpec) -> Verdict {

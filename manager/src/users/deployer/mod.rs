@@ -58,6 +58,8 @@ pub enum Refusal {
         grants::sharing(.object, .stack)
     )]
     NotShared { object: String, stack: String },
+    #[error("{object} does not belong to the preview, which inherits none: declare it with `file` or `environment`")]
+    NotInherited { object: String },
     #[error("volume {name} belongs to stack {owner}; choose another name")]
     ForeignVolume { name: String, owner: String },
     #[error("{object} would get new secrets or configs in a spec that an admin wrote; deploy it from a stack file")]
@@ -79,6 +81,7 @@ impl Refusal {
             | Self::Unprefixed { object, .. }
             | Self::ReservedName { object, .. }
             | Self::NotShared { object, .. }
+            | Self::NotInherited { object }
             | Self::Unconfined { object } => (object, "", ""),
             Self::ForeignVolume { name, .. } => {
                 return Some(RejectedSetting { kind: "volume", name, attributes: "", value: "" });

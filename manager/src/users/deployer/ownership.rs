@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use model::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
-use model::{CACHE_VOLUME_LABEL, ConfigSpec, NetworkSpec, STACK_LABEL, SecretSpec, ServiceSpec, compose_label};
+use model::{
+    CACHE_VOLUME_LABEL, ConfigSpec, NetworkSpec, STACK_LABEL, SecretSpec, ServiceSpec, compose_label, preview,
+};
 
 use super::{Forbidden, Refusal, Scope, Verdict};
 use crate::state::State;
@@ -35,6 +37,9 @@ pub trait Object: PartialEq {
     fn check_usable_by(&self, stack: &str) -> Result<(), Refusal> {
         match self.stack() == Some(stack) || self.is_shared_with(stack) {
             true => Ok(()),
+            false if Self::KIND != NetworkSpec::KIND && preview::parent_of(stack).is_some() => {
+                Err(Refusal::NotInherited { object: self.describe() })
+            }
             false => Err(Refusal::NotShared { object: self.describe(), stack: stack.to_owned() }),
         }
     }
@@ -86,7 +91,7 @@ pub trait ScopeChecks {
 
 impl ScopeChecks for Scope {
     fn stack_of<'a>(&self, object: &'a impl Object) -> Result<&'a str, Refusal> {
-        object.stack().filter(|stack| self.0.contains(*stack)).ok_or_else(|| self.excludes(object.describe()))
+        object.stack().filter(|stack| self.includes(stack)).ok_or_else(|| self.excludes(object.describe()))
     }
 
     fn check(&self, object: Option<&impl Object>) -> Result<(), Refusal> {
@@ -94,7 +99,7 @@ impl ScopeChecks for Scope {
     }
 
     fn check_stack(&self, stack: &str) -> Result<(), Refusal> {
-        if self.0.contains(stack) { Ok(()) } else { Err(self.excludes(format!("stack {stack}"))) }
+        if self.includes(stack) { Ok(()) } else { Err(self.excludes(format!("stack {stack}"))) }
     }
 
     fn excludes(&self, object: String) -> Refusal {
@@ -144,6 +149,7 @@ pub fn check_labels(labels: &BTreeMap<String, String>, stack: &str) -> Verdict {
         // This only lets a rollback of the stack restore its own secret.
         model::file_tree::LABEL => false,
         model::GROUP_MEMBER_LABEL => true,
+        preview::LABEL => value.as_str() != stack || preview::parent_of(stack).is_none(),
         key if model::setting_label::is_setting(key) => false,
         key => key.starts_with("io.orca.") || key.starts_with("com.docker.swarm."),
     };

@@ -1,8 +1,9 @@
-//! Measures what a stack uses, and checks a deployer's change against its quota.
+//! Measures what a stack uses with its previews, and checks a deployer's change against its quota.
 
 use std::collections::BTreeMap;
 
 use model::grants::{Resource, command};
+use model::preview::root;
 use model::{
     ROUTES_ATTRIBUTE, Release, Resources, RouteSpec, Service, ServiceMode, ServiceSpec, Stack, Task, TaskState,
 };
@@ -26,11 +27,13 @@ type Shares = BTreeMap<String, u64>;
 
 /// Returns how much of `resource` counts against the quota of `stack`.
 pub fn usage(state: &State, stack: &str, resource: Resource) -> u64 {
+    let stack = root(stack);
     total(state, stack, resource, &shares(state, stack, resource))
 }
 
 /// Checks that a change leaves `stack` within each limit, or at least does not increase its usage.
 pub fn check(before: &State, after: &State, stack: &str) -> Result<(), Refusal> {
+    let stack = root(stack);
     for resource in Resource::ALL {
         if let Some(limit) = after.grants_of(stack).quota.limit(resource) {
             check_container_limits(before, after, stack, resource)?;
@@ -127,12 +130,13 @@ fn sum(amounts: impl Iterator<Item = u64>) -> u64 {
 }
 
 fn total(state: &State, stack: &str, resource: Resource, shares: &Shares) -> u64 {
-    let history = (resource == Resource::StoredBytes).then(|| history_bytes(state, stack));
+    let stacks = state.releases.keys().filter(|it| resource == Resource::StoredBytes && root(it) == stack);
+    let history = stacks.map(|stack| history_bytes(state, stack));
     sum(shares.values().copied().chain(history))
 }
 
 fn services<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Service> {
-    state.services.values().filter(move |service| service.spec.owning_stack() == Some(stack))
+    state.services.values().filter(move |service| service.spec.owning_stack().map(root) == Some(stack))
 }
 
 fn shares(state: &State, stack: &str, resource: Resource) -> Shares {
@@ -141,14 +145,14 @@ fn shares(state: &State, stack: &str, resource: Resource) -> Shares {
     let mut add = |object: String, amount: u64| *shares.entry(object).or_default() += amount;
     services(state, stack).for_each(|it| add(it.spec.describe(), of_service(state, it, resource)));
 
-    let networks = state.networks.values().map(|it| &it.spec).filter(|it| it.owning_stack() == Some(stack));
+    let networks = state.networks.values().map(|it| &it.spec).filter(|it| it.owning_stack().map(root) == Some(stack));
     if resource == Resource::Networks {
         networks.for_each(|it| add(it.describe(), 1));
     } else if resource == Resource::StoredBytes {
         networks.for_each(|it| add(it.describe(), blocks(size::of_network(it))));
-        let secrets = state.secrets.values().map(|it| &it.spec).filter(|it| it.owning_stack() == Some(stack));
+        let secrets = state.secrets.values().map(|it| &it.spec).filter(|it| it.owning_stack().map(root) == Some(stack));
         secrets.for_each(|it| add(it.describe(), file_bytes(it, it.size())));
-        let configs = state.configs.values().map(|it| &it.spec).filter(|it| it.owning_stack() == Some(stack));
+        let configs = state.configs.values().map(|it| &it.spec).filter(|it| it.owning_stack().map(root) == Some(stack));
         configs.for_each(|it| add(it.describe(), file_bytes(it, it.size())));
     }
     shares
@@ -250,5 +254,7 @@ fn history_bytes(state: &State, stack: &str) -> u64 {
 fn release_bytes(release: &Release) -> u64 {
     let networks = release.networks.iter().map(size::of_network);
     let names: usize = release.keep_replicas.iter().map(|name| size_of::<String>() + name.len()).sum();
+    let scripts = release.previews.iter().flat_map(|it| &it.scrub).map(|(key, script)| key.len() + script.len());
+    let names = names + scripts.sum::<usize>();
     sum(release.services.iter().map(size::of_service).chain(networks).chain([names]).map(blocks))
 }

@@ -85,8 +85,10 @@ fn check_objects(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), R
         found.into_iter().flatten().try_for_each(|config| config.spec.check_usable_by(stack))?;
     }
 
+    let is_shared =
+        |it: &model::NetworkSpec| it.is_shared_with(stack) || it.is_shared_with(model::preview::root(stack));
     let attachments = spec.network.attachments().iter().filter(|on| on.network != BRIDGE);
-    for found in attachments.filter_map(|on| state.network_of(on)).filter(|it| !it.spec.is_shared_with(stack)) {
+    for found in attachments.filter_map(|on| state.network_of(on)).filter(|it| !is_shared(&it.spec)) {
         found.spec.check_usable_by(stack)?;
         network::check_driver(&found.spec).map_err(|setting| spec.forbids(setting))?;
     }

@@ -54,6 +54,10 @@ impl Invariant for Durability {
             }
         }
 
+        for stack in observation.expired_previews() {
+            self.0.remove(stack);
+        }
+
         if !is_due {
             return Ok(());
         }

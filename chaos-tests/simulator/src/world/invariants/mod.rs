@@ -141,6 +141,17 @@ impl Observation<'_> {
         entry.commands.iter().filter_map(settled).collect()
     }
 
+    /// Returns the previews that this entry ends, and whose time had run out.
+    fn expired_previews(&self) -> Vec<&str> {
+        let Observation::Entry { before, entry, .. } = self else { return Vec::new() };
+        let expired = entry.commands.iter().filter_map(|command| {
+            let Command::EndPreview { stack, expires_at } = command else { return None };
+            let is_current = before.previews.get(stack)?.expires_at == *expires_at;
+            (is_current && *expires_at <= entry.now).then_some(stack.as_str())
+        });
+        expired.collect()
+    }
+
     /// Returns the tasks that the leader assigned in this entry, each with its node as the leader saw it.
     fn assigned_tasks<'a>(&'a self, world: &'a World) -> Vec<(&'a Task, &'a Node)> {
         let Observation::Entry { base_state, entry, author: Author::Leader, .. } = self else { return Vec::new() };

@@ -45,7 +45,9 @@ impl Invariant for NoSpuriousRestart {
             // A service that a user has pruned is removed later, by the leader.
             let is_pruned = versions.is_some_and(|(was, is)| was.retiring && is.removing);
             let is_undone = versions.is_some_and(|(_, is)| is_rolled_back(entry, is) && !is_wanted(is, old));
+            let preview = before.services.get(&old.service).and_then(|service| service.spec.preview());
             if is_stopping
+                && !preview.is_some_and(|stack| observation.expired_previews().contains(&stack))
                 && !is_undone
                 && !is_surplus
                 && !is_pruned

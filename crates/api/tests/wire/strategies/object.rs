@@ -102,7 +102,11 @@ prop_compose! {
             earlier_version: create_only.then_some(started_version),
             stable_until: Timestamp(revised),
         };
+        let image = spec.container.image.clone();
         Service {
+            image_check: ImageCheck {
+                at: Timestamp(revised), available: spec.name.clone(), error: "e".into(), tried: vec![image.clone()], image,
+            },
             maintenance: retiring.then(model::Maintenance::default),
             inherited_hosts: spec.routes.iter().map(|route| route.host.clone()).collect(),
             stable: rebalances.then_some(volumes_since),
@@ -211,6 +215,7 @@ prop_compose! {
         (attached, claims, images) in (few(attached()), few(claim()), proptest::collection::btree_set(text(), 0..3)),
     ) -> NodeDescription {
         NodeDescription {
+            devices: plugins.iter().cloned().collect(), previews: images.iter().cloned().collect(),
             standby_reports: move_reports.iter().map(standby_report).collect(), is_exiting: memory > boot_id,
             handovers: volumes.iter().cloned().zip(peers.iter().copied()).collect(),
             replaced_volumes: volumes.iter().map(|name| (name.clone(), model::Timestamp(1))).collect(),
@@ -596,7 +601,7 @@ prop_compose! {
         let previous = previous.into_iter().map(|(pem, expires_at)| model::UserCertificate { pem, expires_at });
         let previous = previous.collect();
         let stacks = stacks.into_iter().collect();
-        ApiUser { name, role, stacks, read_all, certificate, created_at, expires_at, previous }
+        ApiUser { created_by: name.clone(), name, role, stacks, read_all, certificate, created_at, expires_at, previous }
     }
 }
 
@@ -613,9 +618,24 @@ prop_compose! {
         secrets in btree_map(text(), id(SecretId::from_random), 0..3),
     ) -> Release {
         Release {
+            source: is_partial.then(|| release_source(&actor)), previews: is_partial.then(|| preview_settings(&stack)),
             stack, number, at, actor, rollback_of, services, networks, secrets, keep_replicas, is_partial, status,
             failed_at: at, failure, kept,
         }
+    }
+}
+
+pub fn release_source(subject: &str) -> ReleaseSource {
+    ReleaseSource { commit: "a".repeat(40), subject: subject.into(), is_dirty: subject.is_empty() }
+}
+
+pub fn preview_settings(domain: &str) -> preview::PreviewSettings {
+    preview::PreviewSettings {
+        domain: domain.into(),
+        data: preview::PreviewData::Copy,
+        egress: preview::PreviewEgress::Allow,
+        scrub: [("db".into(), "true".into())].into(),
+        ..Default::default()
     }
 }
 

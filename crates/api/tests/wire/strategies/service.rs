@@ -296,6 +296,8 @@ prop_compose! {
         secrets in few(secret_spec()),
         configs in few(config_spec()),
     ) -> Stack {
-        Stack { name, services, networks, external_networks, secrets, configs }
+        let source = external_networks.first().map(|text| super::object::release_source(text));
+        let previews = external_networks.last().map(|text| super::object::preview_settings(text));
+        Stack { name, services, networks, external_networks, secrets, configs, source, previews }
     }
 }

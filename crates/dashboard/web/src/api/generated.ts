@@ -85,6 +85,15 @@ hidden: boolean, };
 export type Chunk = { container: Label, lines: Array<Entry>, };
 
 /**
+ * The Git commit of a release.
+ */
+export type Commit = { id: string,
+/**
+ * The abbreviated ID, which ends in `-dirty` if the checkout had other changes.
+ */
+short: string, subject: string, };
+
+/**
  * The numbers of two releases, in any order, and whether to include sensitive values.
  */
 export type Comparison = { stack: string, from: number, to: number, reveal: boolean, };
@@ -542,6 +551,16 @@ tasks: Array<TaskChange>,
  */
 counts: { [key in Effect]?: number }, };
 
+export type PreviewInfo = { parent: string,
+/**
+ * The name without that of the parent.
+ */
+name: string, url: string,
+/**
+ * Absent while the preview is being removed.
+ */
+expiresAt: number | null, };
+
 /**
  * A [`Finding`] as the browser receives it.
  */
@@ -573,7 +592,7 @@ export type ReadState = { "state": "loading" } | { "state": "live" } | { "state"
 /**
  * A release in the history.
  */
-export type ReleaseRow = { number: number, at: number | null, actor: string, rollbackOf: number | null, status: 'running' | 'succeeded' | 'paused' | 'rolled back' | 'replaced', failure: string | null, kept: Array<string>,
+export type ReleaseRow = { number: number, at: number | null, actor: string, commit: Commit | null, rollbackOf: number | null, status: 'running' | 'succeeded' | 'paused' | 'rolled back' | 'replaced', failure: string | null, kept: Array<string>,
 /**
  * `None` if the previous release is no longer kept.
  */
@@ -809,6 +828,14 @@ kind: 'stack' | 'project',
  */
 health: Health, status: string, serviceCount: number, running: number, desired: number, completed: number, updatedAt: number | null,
 /**
+ * The commit of the release that runs.
+ */
+commit: Commit | null,
+/**
+ * Set if the stack is a preview.
+ */
+preview: PreviewInfo | null,
+/**
  * The first few routes and published ports.
  */
 endpoints: Array<string>, endpointCount: number, };
@@ -825,6 +852,14 @@ kind: 'stack' | 'project',
  * The health and the status are those of the least healthy service.
  */
 health: Health, status: string, serviceCount: number, running: number, desired: number, completed: number, updatedAt: number | null,
+/**
+ * The commit of the release that runs.
+ */
+commit: Commit | null,
+/**
+ * Set if the stack is a preview.
+ */
+preview: PreviewInfo | null,
 /**
  * The first few routes and published ports.
  */

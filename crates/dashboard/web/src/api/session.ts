@@ -97,5 +97,6 @@ export function isAdmin(session: Session): boolean {
 
 /** Returns whether the role may change the services of `stack`. `null` means services outside any stack. */
 export function mayChange(session: Session, stack: string | null): boolean {
-  return isAdmin(session) || (session.role === "deployer" && stack !== null && session.stacks.includes(stack));
+  const covers = (own: string) => stack === own || stack?.startsWith(`${own}--preview-`);
+  return isAdmin(session) || (session.role === "deployer" && session.stacks.some(covers));
 }

@@ -20,7 +20,14 @@ pub fn routes(routes: Routes) -> Routes {
         .route("HEAD /_ping", ping)
         .route("GET /version", version)
         .route("GET /info", info)
+        .route("GET /metrics", metrics)
         .route("GET /system/df", disk_usage::disk_usage)
+}
+
+/// Serves the metrics of all nodes to Prometheus. Docker has no such route.
+async fn metrics(engine: Engine) -> Result<impl IntoResponse> {
+    let text = client::metrics::of_all_nodes(&engine).await?;
+    Ok(([("content-type", "text/plain; version=0.0.4; charset=utf-8")], text))
 }
 
 /// Returns the reply, or an empty one if the caller's role denies the RPC.

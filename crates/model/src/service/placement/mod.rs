@@ -234,6 +234,13 @@ impl Constraint {
         self.matches(node) || node.spec.labels.get(Self::MET_LABEL).is_some_and(is_listed)
     }
 
+    /// Returns whether the constraint asks for `node` by its name, address or a label. Its role and platform say too
+    /// little, and so does what a node lacks.
+    pub fn selects(&self, node: &Node) -> bool {
+        let is_specific = !matches!(self.attribute, Attribute::Role | Attribute::Os | Attribute::Arch);
+        is_specific && self.equal && self.is_met(node)
+    }
+
     /// Parses `ATTRIBUTE in (A, B)`, `ATTRIBUTE exists` or `ATTRIBUTE missing`, which Swarm rejects.
     fn parse_extension(text: &str) -> Result<Self, PlacementError> {
         let malformed = || PlacementError::Operator(truncate(text));

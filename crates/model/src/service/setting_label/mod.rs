@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
 use crate::{
-    BackupPolicy, CACHE_VOLUME_LABEL, CanaryConfig, POLICIES_MAX, ProbeKind, ProbeSpec, ProbeTest, Probes, RouteSpec,
-    SHARED_VOLUME_LABEL, Schedule, ServiceSpec, StandbyPolicy, VolumeSettings,
+    BackupPolicy, CACHE_VOLUME_LABEL, CanaryConfig, ImageUpdates, POLICIES_MAX, ProbeKind, ProbeSpec, ProbeTest,
+    Probes, RouteSpec, SHARED_VOLUME_LABEL, Schedule, ServiceSpec, StandbyPolicy, VolumeSettings,
 };
 
 /// Holds a value of `--route`. Further routes have the keys `io.orca.route.NAME`.
@@ -33,6 +33,9 @@ pub const ORDERED: &str = "io.orca.ordered";
 pub const BACKUP: &str = "io.orca.backup";
 /// Holds a value of `--volume-standby`. Further volumes have the keys `io.orca.standby.NAME`.
 pub const STANDBY: &str = "io.orca.standby";
+/// Holds the schedule of `x-orca-update`. The other settings have the keys `io.orca.update.SETTING`.
+pub const UPDATE: &str = crate::UPDATE_LABEL;
+
 /// Holds a value of `--fs-group`.
 pub const FS_GROUP: &str = "io.orca.fs-group";
 
@@ -80,7 +83,7 @@ pub fn is_route(key: &str) -> bool {
 /// Returns whether the label `key` holds a setting, such as a route, a probe or a part of a schedule.
 pub fn is_setting(key: &str) -> bool {
     [CANARY, AUTOSCALE, ANTI_AFFINITY, ORDERED, FS_GROUP].contains(&key)
-        || [ROUTE, ENDPOINT, PROBE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
+        || [ROUTE, ENDPOINT, PROBE, SCHEDULE, BACKUP, STANDBY, UPDATE].into_iter().any(|label| belongs_to(key, label))
 }
 
 /// Returns a warning if the `labels` of a container include one that only a service can use.
@@ -192,11 +195,14 @@ impl Settings {
         } else if belongs_to(key, STANDBY) {
             let given = VolumeSettings::parse(value, spec)?;
             add_policy(&mut self.standbys, key, &given.volume, given.standby(None)?)?;
+        } else if belongs_to(key, UPDATE) {
+            let is_known = ImageUpdates::KEYS.iter().any(|setting| ImageUpdates::label(setting) == key);
+            is_known.then_some(()).ok_or_else(|| format!("expected {UPDATE}, {UPDATE}.timezone or {UPDATE}.action"))?;
         } else if !OTHER_LABELS.contains(&key) {
             return Err(format!(
                 "expected {ROUTE}, {ROUTE}.NAME, {ENDPOINT}, {PROBE}.KIND, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, \
-                 {AUTOSCALE}, {ANTI_AFFINITY}, {ORDERED}, {FS_GROUP}, {BACKUP} or {STANDBY}; give your own labels \
-                 another prefix"
+                 {AUTOSCALE}, {ANTI_AFFINITY}, {ORDERED}, {FS_GROUP}, {UPDATE}, {BACKUP} or {STANDBY}; give your own \
+                 labels another prefix"
             ));
         }
         Ok(())
@@ -236,6 +242,7 @@ impl Settings {
 
     fn check(&self, spec: &ServiceSpec) -> Result<(), LabelError> {
         check_probes(&self.probes, &spec.container.probes)?;
+        spec.validate_image_updates().map_err(|(key, reason)| invalid(&ImageUpdates::label(key), reason))?;
 
         let actual = BTreeMap::from_iter(spec.routes.iter().map(|route| (route.name(), route)));
         for (name, (key, route)) in &self.routes {

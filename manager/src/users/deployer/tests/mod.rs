@@ -381,6 +381,7 @@ fn names_are_reserved_for_a_stack_that_only_has_a_deployer() {
         created_at: world.now,
         expires_at: world.now,
         previous: Vec::new(),
+        created_by: String::new(),
     };
     world.state.users.by_name.insert(user.name.clone(), user.into());
     assert_denied(deploy(&mut world, stack([web(|it| it.name = "shop_eu_web".into())])), "reserved for stack shop_eu");

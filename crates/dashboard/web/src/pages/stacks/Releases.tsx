@@ -17,6 +17,7 @@ import {
 } from "../../components";
 import { StackRollback } from "../actions";
 import { Comparison } from "./Comparison";
+import { CommitId } from "./Previews";
 
 const MAX_CHANGES = 4;
 
@@ -67,6 +68,7 @@ function columns(stack: string, latest: ReleaseRow | undefined): Column<ReleaseR
     { id: "status", header: "Status", cell: (release) => <Outcome {...release} />, wrap: true },
     { id: "at", header: "Deployed", cell: (release) => <Time value={release.at} /> },
     { id: "actor", header: "By", cell: (release) => <Name value={release.actor} /> },
+    { id: "commit", header: "Commit", cell: (release) => <CommitId commit={release.commit} /> },
     { id: "changes", header: "Changes", cell: (release) => <Summary {...release} />, wrap: true },
     {
       id: "actions",

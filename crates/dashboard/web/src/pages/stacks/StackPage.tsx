@@ -1,6 +1,20 @@
 import { useView } from "../../api";
 import type { StackDetail } from "../../api/generated";
-import { Callout, Card, capitalize, Explanation, HealthBadge, Page, paths, plural, Tabs, View } from "../../components";
+import {
+  Callout,
+  Card,
+  capitalize,
+  Explanation,
+  HealthBadge,
+  Name,
+  Page,
+  paths,
+  plural,
+  safeText,
+  Tabs,
+  Time,
+  View,
+} from "../../components";
 import { EndMaintenance } from "../actions";
 import { TrafficCharts, UsageCharts } from "../charts";
 import { LogView } from "../logs/LogView";
@@ -9,6 +23,7 @@ import { RoutesCard } from "../routes/RouteTable";
 import { isUnhealthy, urgency } from "../services/cells";
 import { StackServiceTable } from "../services/ServiceTable";
 import { Grants } from "./Grants";
+import { PreviewLink, Previews } from "./Previews";
 import { Releases } from "./Releases";
 
 const CRUMBS = [{ label: "Stacks", href: "/stacks" }];
@@ -39,9 +54,10 @@ export function StackPage({ name, tab }: { name: string; tab?: string }) {
   );
 }
 
-function describe({ kind, serviceCount, running, desired }: StackDetail): string {
+function describe({ kind, serviceCount, running, desired, commit }: StackDetail): string {
   const replicas = `${running} of ${plural(desired, "replica")} running`;
-  return `${kind === "stack" ? "Stack" : "Compose project"} · ${plural(serviceCount, "service")} · ${replicas}`;
+  const parts = [kind === "stack" ? "Stack" : "Compose project", plural(serviceCount, "service"), replicas];
+  return [...parts, ...(commit ? [`commit ${safeText(commit.short)}`] : [])].join(" · ");
 }
 
 function Content({ stack, tab }: { stack: StackDetail; tab: string | undefined }) {
@@ -60,8 +76,16 @@ function Content({ stack, tab }: { stack: StackDetail; tab: string | undefined }
 function Overview({ stack }: { stack: StackDetail }) {
   const source = { kind: "stack", id: stack.name } as const;
   const unhealthy = stack.services.filter(isUnhealthy).sort((a, b) => urgency(a) - urgency(b));
+  const stacks = useView({ view: "stacks" });
+  const { preview } = stack;
   return (
     <>
+      {preview && (
+        <Callout tone="info" title="This stack is a preview">
+          It belongs to <Name value={preview.parent} href={paths.stack(preview.parent)} />, serves{" "}
+          <PreviewLink url={preview.url} />, and expires <Time value={preview.expiresAt} />.
+        </Callout>
+      )}
       {stack.services.map(
         ({ id, name, maintenance }) =>
           maintenance && (
@@ -76,6 +100,7 @@ function Overview({ stack }: { stack: StackDetail }) {
           ),
       )}
       <StackServiceTable services={stack.services} />
+      <Previews parent={stack.name} stacks={stacks.data ?? []} />
       {unhealthy.slice(0, MAX_EXPLANATIONS).map(({ id, name }) => (
         <Card key={id} title={`Why ${name} needs attention`}>
           <Explanation kind="service" id={id} />

@@ -14,6 +14,7 @@ import {
   View,
 } from "../../components";
 import { Endpoints, Replicas, urgency } from "../services/cells";
+import { CommitId, Previews } from "./Previews";
 
 const COLUMNS: Column<StackRow>[] = [
   {
@@ -29,6 +30,7 @@ const COLUMNS: Column<StackRow>[] = [
     sort: urgency,
   },
   { id: "kind", header: "Type", cell: (row) => capitalize(row.kind), sort: (row) => row.kind },
+  { id: "commit", header: "Commit", cell: (row) => <CommitId commit={row.commit} />, secondary: true },
   { id: "services", header: "Services", cell: (row) => row.serviceCount, sort: (row) => row.serviceCount },
   { id: "replicas", header: "Replicas", cell: (row) => <Replicas {...row} />, sort: (row) => row.running },
   {
@@ -57,16 +59,21 @@ export function StacksPage() {
     <Page title="Stacks" description="Stacks run across the cluster. Compose projects run on one node.">
       <View result={result} what="stacks">
         {(stacks) => (
-          <Table
-            label="Stacks"
-            rows={stacks}
-            rowKey={(row) => row.name}
-            columns={COLUMNS}
-            defaultSort="name"
-            search={(row) => [row.name, ...row.endpoints].join(" ")}
-            filters={[{ id: "kind", label: "Type", value: (row) => row.kind }]}
-            empty={empty}
-          />
+          <>
+            <Table
+              label="Stacks"
+              rows={stacks.filter((row) => !row.preview)}
+              rowKey={(row) => row.name}
+              columns={COLUMNS}
+              defaultSort="name"
+              search={(row) => [row.name, ...row.endpoints].join(" ")}
+              filters={[{ id: "kind", label: "Type", value: (row) => row.kind }]}
+              empty={empty}
+            />
+            {[...new Set(stacks.flatMap((row) => row.preview?.parent ?? []))].map((parent) => (
+              <Previews key={parent} parent={parent} stacks={stacks} />
+            ))}
+          </>
         )}
       </View>
     </Page>
