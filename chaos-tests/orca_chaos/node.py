@@ -88,9 +88,12 @@ class Node(Machine):
     def wait_for_daemon(self):
         eventually(f"the daemon of {self}", lambda: self.orca("ps", "-q"))
 
+    def daemon_pids(self):
+        return children(self.daemon.pid)
+
     def kill_daemon(self):
         require(self.daemon.poll() is None, f"the daemon of {self} exited by itself")
-        for pid in children(self.daemon.pid):
+        for pid in self.daemon_pids():
             os.kill(pid, signal.SIGKILL)
         self.daemon.wait()
 

@@ -1,4 +1,4 @@
-"""Measures backups and standbys. Each measurement has its own machines, so that their disk space is freed."""
+"""Measures backups, standbys and previews. Each measurement has its own machines, so that their disk space is freed."""
 
 import contextlib
 
@@ -6,7 +6,7 @@ from orca_chaos.cli import build_images, create_output
 from orca_chaos.cluster import LEDGER_STACK, Cluster
 from orca_chaos.machine import Storage
 
-from .. import backups, dumps, standbys
+from .. import backups, dumps, previews, standbys
 from ..sandbox import Sandbox
 
 
@@ -30,6 +30,11 @@ class Suite:
         with self._machines(3, file_system) as cluster:
             cluster.form()
             cluster.deploy("ledger.yml", LEDGER_STACK)
+            return measure(cluster)
+
+    def _previews(self, measure, file_system="ext4"):
+        with self._machines(3, file_system) as cluster:
+            cluster.form()
             return measure(cluster)
 
     def backup_ext4(self):
@@ -62,6 +67,22 @@ class Suite:
         """The time from the loss of PostgreSQL's node until a write succeeds."""
         return {**self._standbys(standbys.failovers, "ext4"), "target_s": 30}
 
+    def preview_ext4(self):
+        """From a changed file to a serving preview with a copy of a 1 GB PostgreSQL database."""
+        return {**self._previews(previews.with_data), "target_s": 10}
+
+    def preview_xfs(self):
+        """The same with reflinks."""
+        return {**self._previews(previews.with_data, "xfs"), "target_s": 4}
+
+    def previews_asleep(self):
+        """The memory of 50 sleeping previews, and the first response of one."""
+        return self._previews(previews.asleep)
+
+    def promotion(self):
+        """A deployment with the images of another stack, without its rollout."""
+        return self._previews(previews.promotion)
+
 
 MEASUREMENTS = [
     Suite.backup_ext4,
@@ -71,4 +92,8 @@ MEASUREMENTS = [
     Suite.pause_xfs,
     Suite.pause_ext4,
     Suite.auto_failover,
+    Suite.preview_ext4,
+    Suite.preview_xfs,
+    Suite.previews_asleep,
+    Suite.promotion,
 ]
