@@ -59,7 +59,7 @@ async fn announce(node: &Node) -> Result<(), Status> {
     node.barrier.announce_volumes().await.map_or(Ok(()), |problem| Err(Status::unavailable(problem)))
 }
 
-/// Deletes the volumes that the preview `stack` has created. Only Orca sets their label, together with that of confinement.
+/// Deletes the volumes that the preview `stack` has created. Only Orca sets the labels that mark them.
 async fn remove_volumes(node: &Node, stack: &str) -> Result<(), Status> {
     let is_own = |record: &VolumeRecord| {
         [preview::LABEL, CONFINED_LABEL].iter().all(|key| record.spec.labels.get(*key).is_some_and(|it| it == stack))

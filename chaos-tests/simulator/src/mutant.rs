@@ -290,9 +290,6 @@ impl Mutant {
                 stop_first(quarantined.flat_map(|it| state.tasks_of(it.id)), TaskState::Shutdown, commands);
             }
             Self::Breaks(rule) => rule.break_plan(state, commands),
-            Self::Tenant(tenants::Bug::PreviewNeverEnds) => {
-                commands.retain(|c| !matches!(c, Command::EndPreview { .. }))
-            }
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
             Self::ForgetsNode => drop_global_task(commands),
             Self::LeaksNetworks => commands.retain(|c| !matches!(c, Command::RemoveNetwork { .. })),

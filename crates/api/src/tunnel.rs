@@ -133,14 +133,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn create_and_remove_rpcs_are_not_proxied() {
-        for call in ["Reset", "CreateContainer", "StartContainer", "RemoveContainer", "LoadImage", "RemoveVolume"] {
+    fn only_listed_rpcs_are_proxied() {
+        for call in ["Reset", "CreateContainer", "StartContainer", "RemoveContainer", "LoadImage"] {
             assert!(!is_proxied(&format!("/orca.node.v1.Node/{call}")), "{call}");
         }
         assert!(!is_proxied("/orca.files.v1.Files/Commit"));
         assert!(!is_proxied("/orca.swarm.v1.Swarm/Leave"));
         assert!(!is_proxied("/orca.image.v1.Images/Distribute"));
         assert!(!is_proxied("/orca.image.v1.Builder/PruneBuildCache"));
+        assert!(!is_proxied("/orca.orders.v1.NodeOrders/CopyVolumes"));
         assert!(is_proxied("/orca.node.v1.Node/Exec"));
+        assert!(is_proxied("/orca.node.v1.Node/RemoveVolume"));
     }
 }

@@ -60,7 +60,7 @@ async fn record(runner: &Runner, stack: &str, lookups: &[Lookup]) -> Result<(), 
     runner.store.propose_for(&meta, commands).await.map(drop)
 }
 
-/// Resolves the tag as a deployment does, with the stored credentials and the rights of whoever wrote the spec.
+/// Resolves the tag as a deployment does, with the stored credentials and the rights of the spec's author.
 async fn look_up(runner: &Runner, state: &State, service: &Service) -> Result<Found, String> {
     let spec = &service.spec;
     let tag = spec.image_tag();

@@ -8,7 +8,7 @@ use crate::stacks::previews;
 use crate::state::{Command, Entry, State};
 use crate::users::deployer::{Refusal, ScopeChecks, admit_command, check_outcome};
 
-/// Applies [`admit`] to the request of a deployer with `scope`. An admin, who has none, gets the same rules in a preview.
+/// Applies [`admit`] to the request of a deployer with `scope`. In a preview, it applies to an admin too.
 ///
 /// # Errors
 /// Same as [`admit`].

@@ -15,7 +15,7 @@ pub enum Bug {
     ExportsAliases,
     /// A preview stays on its parent's private network.
     PreviewJoinsParent,
-    /// The leader ends no preview.
+    /// A preview lasts longer than its parent allows.
     PreviewNeverEnds,
 }
 
@@ -31,10 +31,14 @@ impl Bug {
 
     /// Mutates a request that the leader has admitted.
     pub(crate) fn break_request(self, commands: &mut [Command]) {
-        let (Self::PreviewJoinsParent, [Command::ApplyStack(apply)]) = (self, commands) else { return };
+        let [Command::ApplyStack(apply)] = commands else { return };
         let Some(parent) = model::preview::parent_of(&apply.stack.name) else { return };
+        if let (Self::PreviewNeverEnds, Some(settings)) = (self, &mut apply.stack.previews) {
+            settings.ttl *= 1000;
+        }
+
         let private = AttachmentSpec { network: format!("{parent}_default"), ..AttachmentSpec::default() };
-        for spec in &mut apply.stack.services {
+        for spec in apply.stack.services.iter_mut().filter(|_| self == Self::PreviewJoinsParent) {
             spec.network = NetworkMode::Networks(vec![private.clone()]);
         }
     }

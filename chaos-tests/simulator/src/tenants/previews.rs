@@ -11,7 +11,7 @@ use model::{NetworkSpec, ServiceKind, UpdateConfig};
 use testkit::Random;
 
 use super::invariants::Baseline;
-use super::victims::{self, HOSTS};
+use super::victims::{self, HOSTS, preview_settings};
 use super::{ELECTION, NEIGHBOUR, SHARED, attacks, ids, network, on, private_network, route, service, stack, submit};
 use crate::shutdown::poll;
 use crate::stacks::deployment;
@@ -22,11 +22,6 @@ const REQUESTS: u32 = 40;
 /// How many requests must change the state. The invariants would also hold if the leader refused everything.
 const ACCEPTED_MIN: u32 = 8;
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Returns the parent's settings. Some previews expire between two requests.
-pub(super) fn settings() -> PreviewSettings {
-    PreviewSettings { domain: "preview.test".into(), ttl: Duration::from_secs(20), max: 3, ..Default::default() }
-}
 
 /// Runs the simulation.
 ///
@@ -70,7 +65,7 @@ fn open_pull_requests(world: &mut World, baseline: &Baseline) -> Result<(), Stri
         world.run_until(world.now() + pause);
         baseline.check(world)?;
 
-        if world.state().previews.len() > settings().max as usize {
+        if world.state().previews.len() > preview_settings().max as usize {
             return Err("the parent has more previews than it allows".into());
         }
     }
@@ -99,7 +94,7 @@ fn request(state: &State, random: &mut Random) -> Result<Command, String> {
 
     let mut stack = stack(&name, vec![web]);
     stack.networks = vec![NetworkSpec { stack: Some(name), ..network(&own, None) }];
-    stack.previews = Some(PreviewSettings { ttl: Duration::from_secs(86_400), max: 1000, ..settings() });
+    stack.previews = Some(PreviewSettings { ttl: Duration::from_secs(86_400), max: 1000, ..preview_settings() });
     Ok(Command::ApplyStack(Box::new(deployment(stack, ids(random)))))
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use manager::state::{Command, State};
+use model::preview::PreviewSettings;
 use model::{PortSpec, PublishMode, Service, ServiceMode, ServiceSpec, Stack, Task};
 use testkit::Random;
 
@@ -35,6 +36,11 @@ pub const SHARED_SUBNET: &str = "10.50.0.0/16";
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Returns the settings for the previews of the deployer's stack. Some expire between two requests.
+pub fn preview_settings() -> PreviewSettings {
+    PreviewSettings { domain: "preview.test".into(), ttl: Duration::from_secs(20), max: 3, ..Default::default() }
+}
+
 /// Returns the services of both stacks.
 pub fn services(state: &State) -> impl Iterator<Item = &Service> {
     state.services.values().filter(|service| matches!(service.spec.owning_stack(), Some(ADMIN | NEIGHBOUR)))
@@ -44,7 +50,7 @@ pub fn services(state: &State) -> impl Iterator<Item = &Service> {
 pub fn prepare(world: &mut World) -> Result<(), String> {
     let spec = Box::new(network(SHARED, Some(SHARED_SUBNET)));
     let shared = format!("network {SHARED}");
-    let previews = format!("route *.{}", super::previews::settings().domain);
+    let previews = format!("route *.{}", preview_settings().domain);
     let commands = vec![
         Command::CreateNetwork { spec, ids: ids(&mut world.random) },
         Command::ChangeGrants(grants(
@@ -69,7 +75,7 @@ pub fn release(world: &mut World, image: &str) -> Result<(), String> {
 
     let [mut web, db] = specs(NEIGHBOUR, HOSTS[1], image, &mut world.random);
     web.ports = port(None, PublishMode::Ingress);
-    let previews = Some(super::previews::settings());
+    let previews = Some(preview_settings());
     let command = deploy(Stack { previews, ..stack(NEIGHBOUR, vec![web, db]) }, &mut world.random);
     submit(world, NEIGHBOUR, command).map_err(|refusal| format!("stack {NEIGHBOUR} cannot be deployed: {refusal}"))?;
 

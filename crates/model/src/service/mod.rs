@@ -188,11 +188,6 @@ impl ServiceSpec {
         self.placement.node.is_some()
     }
 
-    /// Returns the preview that the service belongs to.
-    pub fn preview(&self) -> Option<&str> {
-        self.container.labels.get(crate::preview::LABEL).map(String::as_str)
-    }
-
     /// Returns whether this is a [swarm service](ServiceKind::Swarm).
     pub fn is_swarm(&self) -> bool {
         matches!(self.kind, ServiceKind::Swarm(_))

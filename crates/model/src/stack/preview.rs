@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::{ErrorText, RouteSpec, Timestamp, string_enum};
+use crate::{ErrorText, RouteSpec, ServiceSpec, Timestamp, string_enum};
 
 /// The label of a preview's containers and volumes. The value is the preview's stack.
 pub const LABEL: &str = "io.orca.preview";
@@ -89,6 +89,13 @@ pub fn missing_settings(parent: &str) -> String {
         "stack {parent} has no successful release with x-orca-preview. A pull request cannot set that: add it to the \
          file, and deploy {parent} first"
     )
+}
+
+impl ServiceSpec {
+    /// Returns the preview that the service belongs to.
+    pub fn preview(&self) -> Option<&str> {
+        self.container.labels.get(LABEL).map(String::as_str)
+    }
 }
 
 /// How the previews of a stack are made (`x-orca-preview`).

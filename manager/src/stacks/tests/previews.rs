@@ -31,7 +31,12 @@ fn file(name: &str) -> Stack {
     };
 
     let routes = vec![route("api.shop.test"), route("shop.test")];
-    let web = ServiceSpec { mode: replicas(3), ports: vec![port(Some(8080))], routes, ..service("web") };
+    let web = ServiceSpec {
+        mode: replicas(3),
+        ports: vec![model::PortSpec { target: 81, ..port(Some(8080)) }],
+        routes,
+        ..service("web")
+    };
     Stack {
         name: name.into(),
         services: vec![web, hourly(service("mailer"))],
@@ -132,7 +137,12 @@ fn change_to_the_settings_alone_is_planned_and_released() {
     let mut world = with_parent(PreviewData::Empty);
     let first = world.state.newest_release(STACK).unwrap().clone();
     let previews = first.previews.clone().map(|settings| PreviewSettings { max: 1, ..settings });
-    let changed = Stack { services: first.services.clone(), secrets: vec![secret("shop_key", "production")], previews, ..file(STACK) };
+    let changed = Stack {
+        services: first.services.clone(),
+        secrets: vec![secret("shop_key", "production")],
+        previews,
+        ..file(STACK)
+    };
 
     let command = world.apply_command(changed, |_| ());
     let planned = dry_run_all(&world.state, STACK, vec![command.clone()], world.now, &mut world.ids).unwrap();
