@@ -25,7 +25,7 @@ SERVER = "[ -d $$PGDATA ] || initdb --no-sync --auth=trust; exec postgres -c lis
 def compose_file(settings: dict[str, object], host: str) -> dict[str, object]:
     """Returns the stack. It has the database only if previews copy its data."""
     # Without monitoring, a deployment ends when the stack serves.
-    common = {"stop_signal": "SIGKILL", "deploy": {"update_config": {"monitor": "0s"}}}
+    common = {"stop_signal": "SIGKILL", "deploy": {"update_config": {"monitor": "1ms"}}}
     route = {"host": host, "target": 80, "tls": "off", "allow": ["10.98.0.254"]}
     services: dict[str, object] = {
         "web": {**common, "build": ".", "command": "httpd -f -h /www", "x-orca-routes": [route]},
@@ -142,7 +142,7 @@ def asleep(cluster: Any) -> dict[str, object]:
     """Measures the memory of sleeping previews, and the first response of one."""
     shop = Shop(cluster, {"idle": "1s", "max": SLEEPERS})
     shop.deploy("shop", "--build")
-    shop.node.orca("stack", "grant", "shop", "--networks", SLEEPERS + 1, "--replicas", 1000)
+    shop.node.orca("stack", "grant", "shop", "--max-networks", SLEEPERS + 1, "--replicas", 1000)
     daemons = [pid for node in cluster.nodes for pid in node.daemon_pids()]
 
     def require_asleep() -> None:

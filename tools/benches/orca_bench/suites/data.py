@@ -33,7 +33,7 @@ class Suite:
             return measure(cluster)
 
     def _previews(self, measure, file_system="ext4"):
-        with self._machines(3, file_system) as cluster:
+        with self._machines(3, file_system, "16G") as cluster:
             cluster.form()
             return measure(cluster)
 
