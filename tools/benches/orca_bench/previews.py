@@ -142,7 +142,8 @@ def asleep(cluster: Any) -> dict[str, object]:
     """Measures the memory of sleeping previews, and the first response of one."""
     shop = Shop(cluster, {"idle": "1s", "max": SLEEPERS})
     shop.deploy("shop", "--build")
-    shop.node.orca("stack", "grant", "shop", "--max-networks", SLEEPERS + 1, "--replicas", 1000)
+    for quota in ("--max-networks", "--max-routes", "--replicas"):
+        shop.node.orca("stack", "grant", "shop", quota, 4 * SLEEPERS)
     daemons = [pid for node in cluster.nodes for pid in node.daemon_pids()]
 
     def require_asleep() -> None:
