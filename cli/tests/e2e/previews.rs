@@ -142,7 +142,7 @@ fn failed_and_expired_previews_are_removed() {
 
 #[test]
 fn preview_runs_on_a_scrubbed_copy_and_reaches_nothing_else() {
-    let mut shop = Shop::deploy("data: copy, scrub: {db: 'sed -i s/ann/nobody/ /data/users'}");
+    let mut shop = Shop::deploy("data: copy, scrub: {db: 'sed -i s/ann/masked/ /data/users'}");
     let manager = shop.cluster.host(1);
     manager.ok(&["exec", "shop_web.1", "sh", "-c", "echo photo >/www/uploads/a"]);
 
@@ -155,7 +155,7 @@ fn preview_runs_on_a_scrubbed_copy_and_reaches_nothing_else() {
     shop.settings = "data: copy, egress: allow";
     let output = shop.run("v2", PROTECTION, "--preview pr-7").unwrap();
     assert!(output.contains(&format!("http://{HOST}\n")), "{output}");
-    assert_eq!(shop.get(HOST, "users"), "nobody@example.com\nann@example.com\n");
+    assert_eq!(shop.get(HOST, "users"), "masked@example.com\nann@example.com\n");
     assert_eq!(shop.get(HOST, "uploads/a"), "photo\n");
     assert!(ok(shop.manager(), &format!("why {PREVIEW}")).contains("It is a preview of shop"));
 

@@ -1,4 +1,4 @@
-//! Stacks and Compose projects: releases, rollbacks and previews, which change several services at once. Pure.
+//! Stacks and Compose projects: releases, rollbacks and previews, which each change several services. Pure.
 
 pub(crate) mod commands;
 pub mod image_updates;

@@ -50,7 +50,7 @@ impl StagedCopy {
 
 impl Captures {
     /// Copies `volumes`, which are sorted, to staging directories. It calls `next_step` before it pauses their
-    /// containers, and again before it resumes them. That waits for the other nodes, and returns whether to go on.
+    /// containers, and again before it resumes them. That waits for the other nodes, and `false` cancels the copy.
     ///
     /// # Errors
     /// Fails like [`Self::capture`], and if a file cannot be copied.
