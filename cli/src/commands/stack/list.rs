@@ -47,14 +47,14 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
         columns += "\t{{.Expires}}\t{{.URL}}";
     }
 
-    let rows = Vec::from_iter(stacks.iter().map(|(stack, count)| row(stack, *count)));
+    let rows = Vec::from_iter(stacks.iter().map(|(stack, count)| row(stack, *count, &args.format)));
     Listing { columns: &columns, ..LISTING }.print(&args.format, &rows)
 }
 
 /// Prints the row of one stack.
 pub async fn print_one(client: &Client, stack: &StackSummary, format: &Format) -> Result<()> {
     let count = count_services(client, Some(stack.name.clone())).await?.into_values().sum();
-    LISTING.print(format, &[row(stack, count)])
+    LISTING.print(format, &[row(stack, count, format)])
 }
 
 /// Counts the services of each stack, or only of `stack`.
@@ -69,7 +69,7 @@ async fn count_services(client: &Client, stack: Option<String>) -> Result<BTreeM
     Ok(counts)
 }
 
-fn row(stack: &StackSummary, services: usize) -> Value {
+fn row(stack: &StackSummary, services: usize, format: &Format) -> Value {
     let expires_at = stack.preview.as_ref().map(|preview| preview.expires_at);
     let mut row = json!({
         "Name": stack.name,
@@ -80,6 +80,12 @@ fn row(stack: &StackSummary, services: usize) -> Value {
         "ExpiresAt": expires_at.map(|at| at.to_rfc3339()).unwrap_or_default(),
     });
     add_source(&mut row, stack.source.as_ref());
+
+    // The JSON of a stack that has no commit and is no preview is Docker's. A template may name any field.
+    if let Some(fields) = row.as_object_mut().filter(|_| *format == Format::Json) {
+        let is_plain = stack.source.is_none() && stack.preview.is_none();
+        fields.retain(|name, _| !is_plain || name == "Name" || name == "Services");
+    }
     Value::row(&row, Default::default())
 }
 
