@@ -34,6 +34,7 @@ use crate::network::{DriftReporter, NetworkController, default_network};
 use crate::node::Node;
 use crate::offload::blocking;
 use crate::paths::Paths;
+use crate::pods::Pods;
 use crate::proxy::config::{LocalFacts, stored_proxy_config};
 use crate::proxy::{ProxySupervisor, Reconciler};
 use crate::record::{BUILD_LABEL, ContainerRecord};
@@ -275,6 +276,7 @@ impl Agent {
             ContainerManager::new(db.clone(), executor, events.clone(), lease.clone(), proxy.clone(), safe_mode);
         let node = Arc::new(Node {
             containers: containers.clone(),
+            pods: Pods::load(containers.clone()).await?,
             images,
             image_sources,
             unpacker,
@@ -335,6 +337,7 @@ impl Agent {
             tracing::warn!("{}", model::NodeConditions::SAFE_MODE);
         } else {
             loops.spawn(containers.clone().watch_plugin_mounts());
+            loops.spawn(node.pods.clone().finish_interrupted());
             loops.spawn(node.captures.clone().run());
             loops.spawn(tag_replicator(&node).run_tag_sync());
             loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));

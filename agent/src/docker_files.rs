@@ -11,7 +11,7 @@ use serde_json::json;
 use sys::fs::{AtomicFile, Durability};
 
 use crate::paths::Paths;
-use crate::record::{BUILD_LABEL, ContainerRecord};
+use crate::record::ContainerRecord;
 
 const DOCKER_ROOT: &str = "/var/lib/docker";
 /// The directories of [`DOCKER_ROOT`] that Orca's data directory has too.
@@ -33,7 +33,7 @@ pub fn link_trees(paths: &Paths) {
 /// Writes the files of a container, if it has a directory yet. Only logs a failure. Nothing is synced, so call this
 /// before each start.
 pub fn write(paths: &Paths, record: &ContainerRecord) {
-    if record.labels.contains_key(BUILD_LABEL) {
+    if record.is_hidden() {
         return;
     }
 

@@ -16,12 +16,15 @@ use crate::history::Recorder;
 use crate::images::ImageSources;
 use crate::logs::retained::RetainedLogs;
 use crate::network::NetworkController;
+use crate::pods::Pods;
 use crate::proxy::ProxySupervisor;
 use crate::volumes::capture::Captures;
 
 /// The components and settings that request handlers work with. [`Agent::start`](crate::Agent::start) assembles them.
 pub struct Node {
     pub containers: ContainerManager,
+    /// The pods of a kubelet.
+    pub pods: Arc<Pods>,
     pub images: Arc<Store>,
     /// The registries and peer nodes from which missing images are pulled.
     pub image_sources: Arc<ImageSources>,

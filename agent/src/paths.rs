@@ -6,6 +6,7 @@ use model::ContainerId;
 
 /// Name of the agent's database in the data directory.
 pub const DATABASE: &str = "agent.db";
+const POD_PREFIX: &str = "pod-";
 
 /// Paths inside the daemon's data and run directories.
 #[derive(Debug, Clone)]
@@ -161,6 +162,31 @@ impl Paths {
     /// Returns the path at which the network namespace of one container run is bind-mounted.
     pub fn netns(&self, id: ContainerId, generation: u64) -> PathBuf {
         self.netns_dir().join(format!("{id}.{generation}"))
+    }
+
+    /// Returns the directory with the records of pod sandboxes. It exists only once a kubelet has used the node.
+    pub fn pods(&self) -> PathBuf {
+        self.data.join("pods")
+    }
+
+    /// Returns the directory of a pod's `hosts`, `hostname` and `resolv.conf`.
+    pub fn pod_files(&self, sandbox: ContainerId) -> PathBuf {
+        self.pods().join(sandbox.to_string())
+    }
+
+    /// Returns the mount point of a pod's `/dev/shm`.
+    pub fn pod_shm(&self, sandbox: ContainerId) -> PathBuf {
+        self.memory_files(sandbox).join("shm")
+    }
+
+    /// Returns the path at which a pod's namespace is bind-mounted. `kind` is its name in `/proc/PID/ns`.
+    pub fn pod_namespace(&self, sandbox: ContainerId, kind: &str) -> PathBuf {
+        self.netns_dir().join(format!("{POD_PREFIX}{sandbox}.{kind}"))
+    }
+
+    /// Returns whether `path` is a [`pod_namespace`](Self::pod_namespace).
+    pub fn is_pod_namespace(path: &Path) -> bool {
+        path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(POD_PREFIX.as_bytes()))
     }
 
     /// Returns the directory in which user namespaces are bind-mounted.

@@ -9,6 +9,7 @@
 //! - `resources`, [`block_io`]: cgroup limits and rlimits
 //! - [`mounts`]: mounts and masked paths
 //! - [`userns`], `keep_id`: user namespace remapping
+//! - [`pod`]: what the containers of a kubelet have in addition
 //! - [`selinux`]: SELinux labels
 //! - `effective`: settings that have no effect on this host
 //! - [`systemd`]: containers whose init process is systemd
@@ -24,6 +25,7 @@ mod environment;
 mod keep_id;
 pub mod logging;
 mod mounts;
+pub mod pod;
 mod resources;
 pub mod seccomp;
 pub mod selinux;

@@ -35,8 +35,18 @@ const AUTO_REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl ContainerManagerInner {
     pub async fn create(self: Arc<Self>, request: CreateContainer) -> Result<CreatedContainer> {
-        let CreateContainer { name, mut spec, network, mut ports, auto_remove, publish_all, attach, task, contents } =
-            request;
+        let CreateContainer {
+            name,
+            mut spec,
+            network,
+            mut ports,
+            auto_remove,
+            publish_all,
+            attach,
+            task,
+            pod,
+            contents,
+        } = request;
         if let Some(name) = &name {
             check_object_name("container", name)?;
             self.wait_for_auto_removal(name).await;
@@ -91,6 +101,7 @@ impl ContainerManagerInner {
             attach,
             task,
             group: None,
+            pod,
             image_id: String::new(),
             args: Vec::new(),
             labels: BTreeMap::new(),
@@ -120,7 +131,11 @@ impl ContainerManagerInner {
         let machine = StateMachine::new(apply_image_config(&mut record, &image)?, DesiredState::Created);
         self.executor.check_paths(&record.spec, image.clone()).await?;
         self.prepare_plugin_volumes(&record.spec).await?;
-        let registered = match self.executor.store_payloads(&record, contents).await {
+        let stored = async {
+            self.executor.store_payloads(&record, contents).await?;
+            self.executor.move_environment_to_memory(&mut record).await
+        };
+        let registered = match stored.await {
             Ok(()) => self.register(record, name, machine, &image.config.config).await,
             Err(error) => Err(error),
         };
@@ -277,6 +292,7 @@ impl ContainerManagerInner {
             attach: AttachConfig { stdin: spec.needs_client(), stdout: true, stderr: true, ..AttachConfig::default() },
             task: None,
             group: None,
+            pod: None,
             image_id: String::new(),
             args: Vec::new(),
             labels: spec.labels.clone(),

@@ -21,7 +21,7 @@ use super::{ContainerEvent, ContainerManager, ContainerManagerInner, quarantine,
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
 use crate::network::{HeldAddresses, mode_network};
-use crate::record::{BUILD_LABEL, ContainerRecord};
+use crate::record::ContainerRecord;
 use crate::shim_client::ShimClientError;
 use crate::task::{Action, ContainerState, DesiredState, Event, StateMachine};
 use crate::{Error, Result, clock};
@@ -96,7 +96,7 @@ impl ContainerManagerInner {
     /// Emits an event for each of the container's networks and volumes. `network` and `volume` are the event actions,
     /// such as `connect` and `mount`.
     fn emit_resource_events(&self, record: &ContainerRecord, network: &str, volume: &str) {
-        if record.labels.contains_key(BUILD_LABEL) {
+        if record.is_hidden() {
             return;
         }
 
@@ -501,7 +501,7 @@ impl ContainerManagerInner {
 
         let mut detached = self.executor.volumes().detach(name)?;
         self.announce_replacement(name);
-        if except.is_some_and(|id| state.get(id).is_ok_and(|entry| entry.record.auto_remove)) {
+        if except.is_some_and(|id| state.get(id).is_ok_and(|entry| entry.record.is_disposable())) {
             detached.durability = sys::fs::Durability::Unsynced;
         }
 

@@ -26,6 +26,7 @@ mod name_generator;
 mod networks;
 mod ops;
 mod plugin_volumes;
+mod pod_members;
 mod ports;
 mod preflight;
 mod probes;
@@ -70,7 +71,7 @@ use crate::executor::Executor;
 use crate::lease::Lease;
 use crate::mounts::SecretPayloads;
 use crate::proxy::ProxySupervisor;
-use crate::record::{ContainerRecord, ContainerView, TaskRef};
+use crate::record::{ContainerRecord, ContainerView, PodMember, TaskRef};
 use crate::task::{ContainerState, DesiredState, Event, StopOptions};
 use crate::{Error, Result, clock};
 
@@ -79,6 +80,7 @@ pub use create::check_labels;
 pub(crate) use drain::PROPAGATION_DELAY;
 pub use files::{FileScope, FileTask};
 pub(crate) use hooks::{HookInput, RunningHook};
+pub use pod_members::MemberView;
 pub use update::LimitChange;
 pub use volume_access::{ExclusiveVolume, VolumeStarts};
 pub(crate) use volume_writes::{VolumeChange, VolumeWatch};
@@ -112,6 +114,8 @@ pub struct CreateContainer {
     pub attach: AttachConfig,
     /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
+    /// The pod that the container belongs to, if a kubelet creates it.
+    pub pod: Option<PodMember>,
     /// The payloads of the container's secrets and configs. Empty if the payloads come from the managers instead.
     pub contents: SecretPayloads,
 }
@@ -229,11 +233,16 @@ impl ContainerManager {
     /// Returns [`Error::NameInUse`] or [`Error::Name`] for an unusable name. Also fails if the image or a network is
     /// missing, or if the spec is invalid.
     pub async fn create(&self, request: CreateContainer) -> Result<CreatedContainer> {
+        self.check_may_create()?;
+        self.shared.clone().create(request).await
+    }
+
+    /// Checks that the node accepts new containers.
+    pub(crate) fn check_may_create(&self) -> Result<()> {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(Error::BeingReset);
         }
-        self.check_may_start()?;
-        self.shared.clone().create(request).await
+        self.check_may_start()
     }
 
     /// Starts a container and waits until its process is running. Does nothing if it is already running.

@@ -10,7 +10,7 @@ use super::entry::Entry;
 use super::{ContainerManager, wait};
 use crate::bundle::parse_signal;
 use crate::offload::blocking;
-use crate::record::{BUILD_LABEL, Owner};
+use crate::record::Owner;
 use crate::task::{ContainerState, Event, StopOptions};
 use crate::{Error, Result, docker_files, top};
 
@@ -181,10 +181,10 @@ impl ContainerManager {
         self.shared.emit_event(id, action, attributes);
     }
 
-    /// Returns the IDs of the running containers, or of all containers if `all` is true. Build containers are excluded.
+    /// Returns the IDs of the running containers, or of all containers if `all` is true. Hidden ones are excluded.
     pub fn ids(&self, all: bool) -> Vec<ContainerId> {
         let state = self.shared.state.lock();
-        let own = state.entries.iter().filter(|(_, entry)| !entry.record.labels.contains_key(BUILD_LABEL));
+        let own = state.entries.iter().filter(|(_, entry)| !entry.record.is_hidden());
         let wanted = own.filter(|(_, entry)| all || ensure_running(entry).is_ok());
         wanted.map(|(id, _)| *id).collect()
     }

@@ -1,5 +1,7 @@
 //! Updates the resource limits and restart policy of a running or stopped container.
 
+use std::collections::BTreeMap;
+
 use model::{ContainerId, ContainerSpec, Limits, RestartPolicy};
 
 use super::ContainerManager;
@@ -16,6 +18,8 @@ pub struct LimitChange {
     /// The soft memory limit, in bytes.
     pub memory_reservation: Option<u64>,
     pub restart: Option<RestartPolicy>,
+    /// Values for files of the cgroup, by name. Only the container of a pod can have them.
+    pub cgroup_files: BTreeMap<String, String>,
 }
 
 impl LimitChange {
@@ -70,7 +74,8 @@ impl ContainerManager {
         executor.check(&ContainerSpec { exposed: Vec::new(), ..spec.clone() }, &network).await?;
         if let Some(cgroup) = running {
             let before = bundle::resources(&before, executor.host())?;
-            let wanted = bundle::resources(&spec, executor.host())?;
+            let mut wanted = bundle::resources(&spec, executor.host())?;
+            bundle::pod::set_cgroup_files(&mut wanted, &change.cgroup_files, executor.host());
 
             let has_child = cgroup.is_unified() && bundle::systemd::has_delegated_cgroup(&spec);
             let set = move || {
@@ -88,6 +93,9 @@ impl ContainerManager {
             let mut state = self.shared.state.lock();
             let entry = state.get_mut(id)?;
             change.apply(&mut entry.record.spec);
+            if let Some(pod) = &mut entry.record.pod {
+                pod.cgroup_files.extend(change.cgroup_files.clone());
+            }
             let mut policy = entry.machine.policy().clone();
             policy.restart = entry.record.spec.restart.clone();
             entry.machine.set_policy(policy);

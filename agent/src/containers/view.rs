@@ -56,6 +56,7 @@ pub fn view(
         created_at: record.created_at,
         status: docker_status(record, machine),
         task: record.task,
+        is_hidden: record.is_hidden(),
         auto_remove: record.auto_remove,
         publish_all: record.publish_all,
         volumes_from: volumes_from::resolved_sources(state, record),

@@ -17,7 +17,7 @@ use volume::{VolumeOwner, VolumeRecord};
 
 use super::RECORD_FORMAT;
 use crate::Error;
-use crate::record::{ContainerRecord, GroupRole, TaskRef, VolumeUse};
+use crate::record::{ContainerRecord, GroupPolicy, GroupRole, PodMember, TaskRef, VolumeUse};
 use crate::task::{DesiredState, Exit, PersistedState, Round};
 
 /// The reason why a record cannot be decoded.
@@ -105,6 +105,7 @@ messages! {
         attach as attach_config: OrEmpty<Converted>,
         task: Optional<Message>,
         group & member: Role,
+        pod: Optional<Message>,
         image_id,
         args,
         labels,
@@ -128,6 +129,14 @@ messages! {
         has_own_endpoint,
     }
 
+    PodMember => wire::PodMember as "pod" {
+        sandbox: Text,
+        log_path,
+        group_policy: Enum,
+        cgroup_files,
+        hugepages,
+        description,
+    }
     VolumeUse => wire::VolumeUse as "volume_use" { target, name, anonymous }
 
     PersistedState => wire::LifecycleState as "lifecycle" {
@@ -159,6 +168,22 @@ messages! {
     Round => wire::Round as "round" { number, passed: Count }
 
     Exit => wire::Exit as "exit" { code, oom_killed, started_at: Time, finished_at: Time }
+}
+
+impl api::convert::WireEnum for GroupPolicy {
+    fn from_number(field: &'static str, number: i32) -> Result<Self, api::Error> {
+        match wire::GroupPolicy::try_from(number).map_err(|_| api::Error::Missing(field))? {
+            wire::GroupPolicy::Merge => Ok(Self::Merge),
+            wire::GroupPolicy::Strict => Ok(Self::Strict),
+        }
+    }
+
+    fn number(self) -> i32 {
+        match self {
+            Self::Merge => wire::GroupPolicy::Merge.into(),
+            Self::Strict => wire::GroupPolicy::Strict.into(),
+        }
+    }
 }
 
 /// A set of ports. Numbers that are not ports are skipped.

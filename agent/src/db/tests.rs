@@ -55,6 +55,7 @@ pub(crate) fn record() -> ContainerRecord {
             has_own_endpoint: false,
         }),
         group: None,
+        pod: None,
         image_id: "sha256:00".into(),
         args: vec!["serve".into()],
         labels: BTreeMap::from([("a".into(), "b".into())]),

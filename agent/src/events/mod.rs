@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 use crate::clock;
-use crate::record::{BUILD_LABEL, ContainerRecord, Owner};
+use crate::record::{ContainerRecord, Owner};
 
 /// The maximum number of events in the history.
 const MAX_HISTORY_EVENTS: usize = 4096;
@@ -90,9 +90,9 @@ impl Events {
         self.record(EventType::Image, action, reference.familiar(), &[("name", reference.familiar_name())]);
     }
 
-    /// Records a container event. Events of build containers are dropped.
+    /// Records a container event. Events of hidden containers are dropped.
     pub fn record_container(&self, record: &ContainerRecord, action: impl Into<String>, extra: &[(&str, String)]) {
-        if record.labels.contains_key(BUILD_LABEL) {
+        if record.is_hidden() {
             return;
         }
         let mut attributes = record.labels.clone();

@@ -11,7 +11,7 @@ use model::shim::{
 };
 use model::{NetworkMode, Setting};
 
-use super::{Executor, cdi, devices, init_layer};
+use super::{Executor, cdi, devices, init_layer, pod};
 use crate::bundle::logging::LogInput;
 use crate::bundle::{self, BundleInput, KeepId, NamespaceOwner, NamespaceOwners};
 use crate::mounts::etc_files::{self, EtcFileInput};
@@ -115,8 +115,9 @@ impl Executor {
             None => bundle::hostname(record.id, spec, host_network, &self.host),
             Some(netns_owner) => etc_files::hostname(&netns_owner.files)?,
         };
+        let pod_files = record.pod.as_ref().map(|pod| self.paths.pod_files(pod.sandbox));
         let names = EtcFileInput {
-            shared_dir: netns_owner.as_ref().map(|netns_owner| netns_owner.files.clone()),
+            shared_dir: pod_files.or(netns_owner.as_ref().map(|netns_owner| netns_owner.files.clone())),
             hostname: hostname.clone(),
             gateways: self.networks.host_gateways(),
             dns: self.networks.dns_config(record),
@@ -143,8 +144,12 @@ impl Executor {
         };
 
         let mut mounts = mounts::prepare_all(record, &names, &sources)?;
-        let user = bundle::user(spec, run, &self.host);
-        let (user, mut groups) = mounts::resolve_user(root, &mounts, &user, &spec.group_add)?;
+        let name = bundle::user(spec, run, &self.host);
+        let (mut user, mut groups) = mounts::resolve_user(root, &mounts, &name, &spec.group_add)?;
+        if let Some(pod) = &record.pod {
+            user.additional_gids = pod::implicit_groups(pod, root, &name, user.gid)?;
+            mounts.extend(pod::shm_mount(&self.paths, pod, spec));
+        }
         if spec.non_root && user.uid == 0 {
             return Err(Error::RootUser);
         }
@@ -207,6 +212,10 @@ impl Executor {
             host: &self.host,
         })?;
 
+        if let Some(pod) = &record.pod {
+            bundle::pod::join(&mut config, pod, &self.host, |kind| self.paths.pod_namespace(pod.sandbox, kind))?;
+        }
+
         let Some((namespace, map)) = namespace else {
             return Ok(RuntimeConfig { config, users: None, group_add: groups });
         };
@@ -251,6 +260,18 @@ impl Executor {
             true => StdinMode::Open,
         };
 
+        let log = match &record.pod {
+            Some(pod) => bundle::pod::log_config(pod),
+            None => bundle::logging::log_config(LogInput {
+                record,
+                image: &image.config.config,
+                hostname: &self.host.hostname,
+                journal: &self.logging.journal,
+                path: self.paths.log(record.id),
+                resolve: &super::log_server::address,
+            })?,
+        };
+
         Ok(ShimSpec {
             version: SPEC_VERSION,
             container_id: record.id.to_string(),
@@ -259,16 +280,9 @@ impl Executor {
                 lower,
                 upper: self.paths.upper(record.id),
                 work: self.paths.work(record.id),
-                volatile: record.auto_remove,
+                volatile: record.is_disposable(),
             }),
-            log: bundle::logging::log_config(LogInput {
-                record,
-                image: &image.config.config,
-                hostname: &self.host.hostname,
-                journal: &self.logging.journal,
-                path: self.paths.log(record.id),
-                resolve: &super::log_server::address,
-            })?,
+            log,
             cgroup: self.cgroups.path(record.id, &record.spec, generation)?,
             scope: self.cgroups.scope(
                 record,

@@ -1,7 +1,7 @@
 //! Executes container actions. The executor makes no decisions, and remembers only each container's cgroup.
 //!
 //! - [`host`](Host), `apparmor`: host detection
-//! - `bundle`, `devices`, `cdi`, `userns`, `keep_id`, `variables`: the files and resources passed to a shim
+//! - `bundle`, `devices`, `cdi`, `userns`, `keep_id`, `variables`, `pod`: the files and resources passed to a shim
 //! - `cgroups`: the cgroup and systemd scope of each run
 //! - `shim`: starting, watching and cleaning up shims
 //! - `group_network`: the network that the containers of a task share
@@ -24,6 +24,7 @@ mod init_layer;
 mod initialize;
 mod keep_id;
 mod log_server;
+mod pod;
 mod recover;
 mod shim;
 mod strays;

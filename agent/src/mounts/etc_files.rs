@@ -73,7 +73,7 @@ fn addresses(record: &ContainerRecord) -> Vec<IpAddr> {
 }
 
 /// Reads a configuration file of the host. A missing file is the same as an empty one.
-fn read_host_file(path: &str) -> String {
+pub fn read_host_file(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 

@@ -16,7 +16,7 @@ mod context;
 pub mod etc_files;
 mod fs_group;
 pub mod hidden_files;
-mod hosts_file;
+pub mod hosts_file;
 pub mod inherit;
 mod init;
 mod overlay_probe;

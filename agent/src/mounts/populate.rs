@@ -71,7 +71,7 @@ pub fn volume_copies(record: &ContainerRecord) -> impl Iterator<Item = VolumeCop
         });
         let (no_copy, subpath) = options.unwrap_or_default();
 
-        let is_temporary = record.auto_remove && volume.anonymous;
+        let is_temporary = record.is_disposable() && volume.anonymous;
         let durability = if is_temporary { Durability::Unsynced } else { Durability::Synced };
         (!no_copy).then_some(VolumeCopy { volume: &volume.name, target: &volume.target, subpath, durability })
     })

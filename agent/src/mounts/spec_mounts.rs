@@ -68,7 +68,7 @@ pub fn prepare_mount(
             let file_marker = disk_record.with_extension("file");
             let source = host_path(&source, *create, &file_marker)?;
             let propagation = effective_propagation(sources.paths.data(), &source, *propagation);
-            if sources.for_run(record) && !record.auto_remove {
+            if sources.for_run(record) && !record.is_disposable() {
                 // Only such a mount would keep writing under a disk that arrives later.
                 let is_private = matches!(propagation, Propagation::Rprivate | Propagation::Private);
                 if is_private && !is_read_only && *recursive != Recursive::Disabled {

@@ -394,7 +394,7 @@ impl NetworkController {
             }
             owner => owner,
         };
-        if record.network == NetworkMode::Host || record.network.is_shared() {
+        if !record.has_own_network() {
             return Ok(());
         }
 
@@ -423,7 +423,7 @@ impl NetworkController {
     /// # Errors
     /// Returns the error reported by the kernel or netd.
     pub async fn connect(&self, record: &ContainerRecord) -> Result<()> {
-        if record.network == NetworkMode::Host || record.network.is_shared() {
+        if !record.has_own_network() {
             return Ok(());
         }
 
@@ -443,7 +443,7 @@ impl NetworkController {
     /// Registers a running container whose network was set up before the daemon restarted. Call
     /// [`Self::finish_restore`] once all such containers are registered.
     pub fn adopt(&self, record: &ContainerRecord, generation: u64) {
-        if record.network != NetworkMode::Host && !record.network.is_shared() {
+        if record.has_own_network() {
             let mut active = self.build_sandbox(record, generation);
             active.ready = true;
             active.has_embedded_dns |= !self.paths.direct_resolv_conf(record.id).exists();
@@ -606,7 +606,8 @@ impl NetworkController {
             let entries = std::fs::read_dir(networks.paths.netns_dir()).into_iter().flatten().flatten();
             // A run is registered before its namespace is created, so an unregistered namespace is stale.
             let is_used = |path: &PathBuf| networks.state.lock().sandboxes.values().any(|active| active.netns == *path);
-            for path in entries.map(|entry| entry.path()).filter(|path| !is_used(path)) {
+            let paths = entries.map(|entry| entry.path());
+            for path in paths.filter(|path| !Paths::is_pod_namespace(path) && !is_used(path)) {
                 let userns = networks.paths.userns(&path);
                 if let Err(error) = netns::remove(&path).and(userns::remove(&userns)) {
                     tracing::warn!(path = %path.display(), %error, "failed to remove stale network namespace");

@@ -1,6 +1,7 @@
 //! The persistent record of a container, and the read-only snapshot that API callers get. Pure.
 
 mod group;
+mod pod;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use volume::VolumeOwner;
 use crate::task::{ContainerState, DesiredState, Exit, HookPhase, PersistedState, StateMachine};
 
 pub use group::{GroupRole, round_sandbox};
+pub use pod::{GroupPolicy, PodMember, SandboxId};
 pub use view::{AttachmentView, ContainerView, MountView};
 
 /// The label of containers that execute a build's `RUN` step. They are hidden from listings, and the daemon removes
@@ -49,6 +51,8 @@ pub struct ContainerRecord {
     pub task: Option<TaskRef>,
     /// Set if the task has init steps or sidecars.
     pub group: Option<GroupRole>,
+    /// Set if the container belongs to a kubelet.
+    pub pod: Option<PodMember>,
     /// The digest of the image's config. Empty until the image has been resolved.
     pub image_id: String,
     /// The effective entrypoint and command.
@@ -88,6 +92,21 @@ impl Owner {
 }
 
 impl ContainerRecord {
+    /// Returns whether the container belongs to a build or a kubelet. Lists, events and pruning leave it out then.
+    pub fn is_hidden(&self) -> bool {
+        self.pod.is_some() || self.labels.contains_key(BUILD_LABEL)
+    }
+
+    /// Returns whether the container's files are of no use after its run, so that they need not survive a power loss.
+    pub fn is_disposable(&self) -> bool {
+        self.auto_remove || self.pod.is_some()
+    }
+
+    /// Returns whether the node creates a network namespace for the container.
+    pub fn has_own_network(&self) -> bool {
+        self.network != NetworkMode::Host && !self.network.is_shared() && self.pod.is_none()
+    }
+
     /// Returns the names of the volumes that the container mounts.
     pub fn volume_names(&self) -> impl Iterator<Item = &str> {
         self.volumes.iter().map(|volume| volume.name.as_str())

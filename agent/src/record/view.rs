@@ -28,6 +28,8 @@ pub struct ContainerView {
     pub status: ContainerStatus,
     /// The task that owns the container, or `None` for a standalone container.
     pub task: Option<TaskRef>,
+    /// See [`ContainerRecord::is_hidden`](super::ContainerRecord::is_hidden).
+    pub is_hidden: bool,
     /// Whether the container is removed when it exits.
     pub auto_remove: bool,
     /// Whether the user asked to publish all exposed ports.

@@ -12,7 +12,6 @@ use super::{NodeService, convert, disk_usage, has_labels, terminal_size};
 use crate::containers::{ContainerManager, CreateContainer, LimitChange, check_labels};
 use crate::mounts::SecretPayloads;
 use crate::network::mode_network;
-use crate::record::BUILD_LABEL;
 use crate::shim_client;
 
 pub async fn create_container(
@@ -45,6 +44,7 @@ pub async fn create_container(
         // Assume that a client that sends no options attaches to the container.
         attach: attach_config.map_or(AttachConfig { stdin: true, ..AttachConfig::default() }, Into::into),
         task: None,
+        pod: None,
         contents: SecretPayloads { secrets: secrets.into_iter().map(SecretData::new).collect(), configs },
     };
 
@@ -170,6 +170,7 @@ pub async fn update_container(
         limits: limits.unwrap_or_default().try_into()?,
         memory_reservation,
         restart: restart.map(TryInto::try_into).transpose()?,
+        cgroup_files: Default::default(),
     };
     let warnings = service.containers().update(id, change).await?;
     Ok(wire::UpdateContainerResponse { warnings })
@@ -213,7 +214,7 @@ fn container_page(
     let containers = service.containers();
     let visible = service.visible();
     let encode = |(_, id): ListKey| {
-        let mut view = containers.get(id).ok().filter(|view| !view.labels.contains_key(BUILD_LABEL))?;
+        let mut view = containers.get(id).ok().filter(|view| !view.is_hidden)?;
         view.attach.verbatim.clear();
         let is_selected = (request.all || view.is_up()) && has_labels(&view.labels, &request.labels);
         (is_selected && visible.has_container(&view)).then(|| convert::container(view))

@@ -18,6 +18,7 @@ pub fn container(view: ContainerView) -> wire::Container {
         created_at,
         status,
         task,
+        is_hidden: _,
         auto_remove,
         publish_all,
         volumes_from,

@@ -9,12 +9,11 @@ use tonic::Status;
 use super::{NodeService, blocking};
 use crate::bundle::HostInfo;
 use crate::executor::cdi;
-use crate::record::BUILD_LABEL;
 
 pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<wire::GetNodeResponse, Status> {
     let parts = &service.parts;
     let mut containers = service.visible().containers();
-    containers.retain(|view| !view.labels.contains_key(BUILD_LABEL));
+    containers.retain(|view| !view.is_hidden);
     let store = parts.node.images.clone();
     let visible = service.image_access.visible();
     let images = blocking("listing images", move || Ok(visible.among(store.list()?).len())).await?;

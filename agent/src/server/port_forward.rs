@@ -1,29 +1,22 @@
 //! The `PortForward` RPC, which connects a client to a TCP port inside a container's network namespace.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::node::ForwardMessage;
 use api::node::forward_message::Part;
 use api::tunnel::QUEUED_CHUNKS;
 use model::NetworkMode;
-use net::netlink::netns;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::{NodeService, ResponseStream};
-use crate::offload::blocking;
 use crate::record::ContainerView;
 
 /// The maximum number of forwarded connections on a node, for admins and for deployers each.
 const CONNECTIONS_MAX: usize = 256;
-/// How long a server may take to accept a connection on one address.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Counts the forwarded connections. Deployers cannot use up those of admins.
 pub struct Slots {
@@ -84,32 +77,14 @@ fn check_access(service: &NodeService, container: &ContainerView) -> Result<(), 
     service.check_confined(container)
 }
 
-/// Connects to the first of the container's addresses that accepts, starting with loopback.
 async fn connect(container: &ContainerView, namespace: PathBuf, port: u16) -> Result<TcpStream, Status> {
-    let mut addresses = vec![IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
-    for attachment in &container.status.attachments {
-        addresses.extend(attachment.addresses.iter().copied());
-    }
+    let attachments = container.status.attachments.iter();
+    let addresses = Vec::from_iter(attachments.flat_map(|attachment| attachment.addresses.iter().copied()));
 
-    let mut first_error = None;
-    for address in addresses {
-        let namespace = namespace.clone();
-        let open = move || Ok(if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() });
-        let socket = blocking("opening a socket", move || Ok(netns::within(&namespace, open)?)).await?;
-
-        match dial(socket, SocketAddr::new(address, port)).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => first_error = first_error.or(Some(error.to_string())),
-        }
-    }
-
-    Err(Status::invalid_argument(format!(
-        "cannot connect to port {port} of {}: {}; check that its program listens on that port",
-        container.name,
-        first_error.unwrap_or_default()
-    )))
-}
-
-async fn dial(socket: io::Result<TcpSocket>, address: SocketAddr) -> io::Result<TcpStream> {
-    tokio::time::timeout(CONNECT_TIMEOUT, socket?.connect(address)).await?
+    crate::dial::connect(Some(namespace), &addresses, port).await?.map_err(|error| {
+        Status::invalid_argument(format!(
+            "cannot connect to port {port} of {}: {error}; check that its program listens on that port",
+            container.name,
+        ))
+    })
 }

@@ -11,8 +11,9 @@ use tonic::Status;
 use super::{NodeService, blocking};
 use crate::containers::ContainerManager;
 use crate::node::Node;
+use crate::pods::Sandbox;
 
-/// Removes all containers, logs, networks, volumes and images, then shuts down the daemon. Containers go first
+/// Removes all pods, containers, logs, networks, volumes and images, then shuts down the daemon. Containers go first
 /// because they use the other resources. Anything that cannot be removed is reported and does not stop the reset.
 pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire::ResetResponse, Status> {
     let parts = service.parts.clone();
@@ -21,7 +22,8 @@ pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire:
         // Stop accepting new containers, or the managers' tasks would be recreated.
         parts.node.containers.close();
         parts.node.proxy.reset().await;
-        let mut left_behind = remove_containers(&parts.node.containers).await;
+        let mut left_behind = remove_pods(&parts.node).await;
+        left_behind.extend(remove_containers(&parts.node.containers).await);
         let logs = parts.node.retained_logs.clone();
         let cleared = blocking("deleting logs", move || {
             logs.clear();
@@ -39,6 +41,14 @@ pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire:
 
     let left_behind = work.await.map_err(|_| Status::internal("the reset was interrupted; run it again"))?;
     Ok(wire::ResetResponse { left_behind })
+}
+
+async fn remove_pods(node: &Node) -> Vec<String> {
+    let remove = async |sandbox: Arc<Sandbox>| {
+        let error = node.pods.remove(&sandbox).await.err()?;
+        Some(format!("pod {}: {error}", sandbox.record.spec.pod.name))
+    };
+    join_all(node.pods.sandboxes().into_iter().map(remove)).await.into_iter().flatten().collect()
 }
 
 async fn remove_containers(containers: &ContainerManager) -> Vec<String> {

@@ -72,6 +72,14 @@ pub async fn resize(bundle: &Path, size: TerminalSize) -> Result<()> {
     command(bundle, "resize", Request::Resize(size)).await
 }
 
+/// Makes the shim open its log file again.
+///
+/// # Errors
+/// Returns [`ShimClientError::Refused`] if the file cannot be created.
+pub async fn reopen_log(bundle: &Path) -> Result<()> {
+    command(bundle, "reopen the log", Request::ReopenLog).await
+}
+
 /// Returns the container's lifecycle state.
 ///
 /// # Errors

@@ -30,6 +30,8 @@ pub struct Config {
     pub rootless: Option<model::Rootless>,
     /// The CDI specification directories. `None` selects the default directories.
     pub cdi: Option<Vec<PathBuf>>,
+    /// Where the network plugins for a kubelet's pods are. `None` serves no kubelet.
+    pub cri: Option<agent::pods::CniDirs>,
     /// The ulimits of containers that do not set them, by name.
     pub default_ulimits: BTreeMap<String, model::Ulimit>,
     /// The parent cgroup or systemd slice of containers that do not specify one.

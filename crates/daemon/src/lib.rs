@@ -52,6 +52,7 @@ pub mod upgrade;
 
 pub use agent::archive::main as files_main;
 pub use agent::bundle::BUILT_IN_RUNTIME;
+pub use agent::pods::CniDirs;
 pub use agent::runtimes::warnings as runtime_warnings;
 pub use agent::{LogRetention, Logging, UsernsConfig, check_cgroup_parent, enter_user_manager};
 pub use config::Config;

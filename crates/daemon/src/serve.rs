@@ -4,6 +4,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use agent::pods::CniDirs;
 use agent::server::{ImagesService, NodeParts, NodeService};
 use agent::{Agent, AgentConfig};
 use builder::BuilderService;
@@ -84,6 +85,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         users,
         rootless,
         cdi,
+        cri,
         default_ulimits,
         cgroup_parent,
         labels,
@@ -138,6 +140,11 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         project_log: node::project_log(&data_dir),
     };
 
+    if cri.is_some() {
+        // This comes before the agent, which would deny the traffic of pods if it turned forwarding on.
+        net::nft::forward_for_others().map_err(failed("forward the traffic of pods"))?;
+    }
+
     start_reserve::release_if_full(&data_dir);
     let agent = Agent::start(agent_config).await.map_err(failed("start its agent"))?;
     start_reserve::refill(&data_dir);
@@ -187,6 +194,10 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let projects = Server::builder().layer(cluster.projects_layer()).add_routes(Routes::default());
     let incoming = UnixListenerStream::new(listen(&run_dir.join(agent::managers::PROJECTS_SOCKET), Access::Root)?);
     servers.spawn("serve its agent", projects.serve_with_incoming_shutdown(incoming, servers.stopped()));
+
+    if let Some(cni) = cri {
+        serve_kubelet(&agent, cni, &run_dir, &mut servers).await?;
+    }
 
     if has_demo {
         let images = Arc::clone(&agent.node().images);
@@ -278,6 +289,18 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         handover.unlock_key = cluster.last_unlock_key().await;
     }
     Ok(ending)
+}
+
+/// Serves the Container Runtime Interface on a socket that only root can open.
+async fn serve_kubelet(agent: &Agent, cni: CniDirs, run_dir: &Path, servers: &mut Servers) -> Result<()> {
+    let action = "serve the kubelet";
+    let (routes, streams) = cri::start(Arc::clone(agent.node()), cni).await.map_err(failed(action))?;
+    let incoming = UnixListenerStream::new(listen(&run_dir.join(cri::SOCKET), Access::Root)?);
+
+    servers
+        .spawn(action, Server::builder().add_routes(routes).serve_with_incoming_shutdown(incoming, servers.stopped()));
+    servers.spawn_listener(streams);
+    Ok(())
 }
 
 /// Notifies the service manager or the trampoline that the daemon is ready.

@@ -41,3 +41,4 @@ pub use conversion::{Conversion, convert};
 pub use diagnostic::{Diagnostic, Errors};
 pub use options::{Input, Options, Release};
 pub use origin::{Origin, Origins};
+pub use quantity::Quantity;

@@ -8,12 +8,13 @@ pub struct Quantity(pub u128);
 
 impl Quantity {
     /// Reads a quantity. Zero counts as absent.
-    pub fn read(field: &Field) -> Option<Self> {
+    pub(crate) fn read(field: &Field) -> Option<Self> {
         let parsed = Self::parse(field.scalar()?.trim());
         parsed.or_else(|| field.fail("expected a quantity such as 500m or 128Mi")).filter(|it| it.0 > 0)
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    /// Parses a quantity, or returns `None` if `text` is not one.
+    pub fn parse(text: &str) -> Option<Self> {
         let (number, suffix) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len()));
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         let digits: u128 = format!("{whole}{fraction}").parse().ok()?;

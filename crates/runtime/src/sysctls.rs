@@ -20,7 +20,7 @@ pub struct Sysctl<'a> {
 pub fn parse<'a>(linux: &'a Linux, namespaces: &Namespaces) -> Result<Vec<Sysctl<'a>>> {
     let mut sysctls = Vec::new();
     for (name, value) in linux.sysctl().iter().flatten() {
-        let path = to_path(name);
+        let path = model::sysctl::path(name);
         if !namespace_of(&path).is_some_and(|kind| namespaces.has(kind)) {
             let reason = format!("{name} is not in a namespace of the container, so it would change the host");
             return Err(Error::invalid("linux.sysctl", reason));
@@ -46,14 +46,6 @@ pub fn apply(sysctls: &[Sysctl<'_>], root: &Rootfs) -> Result<()> {
     Ok(())
 }
 
-/// If the first separator is a dot, dots and slashes are exchanged (sysctl.d(5)).
-fn to_path(name: &str) -> String {
-    if name.matches(['.', '/']).next() == Some("/") {
-        return name.to_owned();
-    }
-    name.split('.').map(|part| part.replace('/', ".")).collect::<Vec<_>>().join("/")
-}
-
 fn namespace_of(path: &str) -> Option<CloneFlags> {
     let parts: Vec<&str> = path.split('/').collect();
     match parts[..] {
@@ -74,7 +66,7 @@ mod tests {
     #[test]
     fn interface_name_may_contain_a_dot() {
         for name in ["net.ipv4.conf.eth0/7.forwarding", "net/ipv4/conf/eth0.7/forwarding"] {
-            assert_eq!(to_path(name), "net/ipv4/conf/eth0.7/forwarding");
+            assert_eq!(model::sysctl::path(name), "net/ipv4/conf/eth0.7/forwarding");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Container logging: splits output into lines, writes them to a file and sends them to a log server.
 //!
-//! - [`lines`]: line splitting and json-file encoding, with times from [`clock`]
+//! - [`lines`]: line splitting and encoding, with times from [`clock`]
 //! - [`file`]: log rotation, with incremental compression in [`compress`]
 //! - [`remote`]: forwarding to a log server, in the formats of [`message`], [`fluentd`] and [`gelf`]
 //! - [`queue`]: the send queue, which uses a [`connection`] with or without [`tls`]
@@ -28,13 +28,13 @@ use crate::error::{Result, ShimError};
 use clock::RecordClock;
 use file::LogFile;
 pub use lines::Stream;
-use lines::{LineSplitter, write_line};
+use lines::{Format, LineSplitter};
 use remote::RemoteSink;
 
 /// A container's log destinations: a file, a log server, or both.
 pub struct Log {
     file: Option<LogFile>,
-    attrs: Vec<u8>,
+    format: Format,
     remote: Option<RemoteSink>,
     lines: [LineSplitter; 2],
     clock: RecordClock,
@@ -49,7 +49,7 @@ impl Log {
     pub fn open(config: &LogConfig) -> Result<Option<Self>> {
         let file = match config.driver {
             LogDriver::None => None,
-            LogDriver::JsonFile | LogDriver::Local => Some(LogFile::open(config)?),
+            LogDriver::JsonFile | LogDriver::Local | LogDriver::Cri => Some(LogFile::open(config)?),
         };
         let remote = config.remote.as_ref().map(|remote| RemoteSink::open(remote, config.buffer)).transpose()?;
         if file.is_none() && remote.is_none() {
@@ -57,9 +57,10 @@ impl Log {
         }
         let attrs =
             encode_attrs(&config.attrs).map_err(|source| ShimError::Json { path: config.path.clone(), source })?;
+        let format = if config.driver == LogDriver::Cri { Format::Cri } else { Format::Json { attrs } };
         Ok(Some(Self {
             file,
-            attrs,
+            format,
             remote,
             lines: Default::default(),
             clock: RecordClock::default(),
@@ -76,9 +77,9 @@ impl Log {
 
     /// Logs `bytes` read from `stream`. An incomplete last line is buffered.
     pub fn append(&mut self, stream: Stream, bytes: &[u8]) {
-        let Self { file, attrs, remote, lines, clock, batch } = self;
+        let Self { file, format, remote, lines, clock, batch } = self;
         let time = crate::time::now();
-        let mut emit = line_sink(file, attrs, remote, clock, batch, stream, time);
+        let mut emit = line_sink(file, format, remote, clock, batch, stream, time);
         lines[stream as usize].feed(bytes, |line| emit(line, !line.ends_with(b"\n")));
         drop(emit);
         self.flush();
@@ -86,9 +87,9 @@ impl Log {
 
     /// Logs the buffered last line of `stream`, which has no trailing newline.
     pub fn finish(&mut self, stream: Stream) {
-        let Self { file, attrs, remote, lines, clock, batch } = self;
+        let Self { file, format, remote, lines, clock, batch } = self;
         let time = crate::time::now();
-        let mut emit = line_sink(file, attrs, remote, clock, batch, stream, time);
+        let mut emit = line_sink(file, format, remote, clock, batch, stream, time);
         lines[stream as usize].finish(|line| emit(line, true));
         drop(emit);
         self.flush();
@@ -102,6 +103,14 @@ impl Log {
         if let Some(remote) = &mut self.remote {
             remote.queue.advance(Instant::now());
         }
+    }
+
+    /// Opens the log file again, after another program has renamed it.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be created. Lines then still go to the renamed file.
+    pub fn reopen(&mut self) -> Result<()> {
+        self.file.as_mut().map_or(Ok(()), LogFile::reopen)
     }
 
     /// Frees the write buffer.
@@ -149,7 +158,7 @@ impl Log {
 /// Returns a closure that encodes each line of `stream` for the log file and queues it for the log server.
 fn line_sink<'a>(
     file: &'a Option<LogFile>,
-    attrs: &'a [u8],
+    format: &'a Format,
     remote: &'a mut Option<RemoteSink>,
     clock: &'a mut RecordClock,
     batch: &'a mut Vec<u8>,
@@ -158,7 +167,7 @@ fn line_sink<'a>(
 ) -> impl FnMut(&[u8], bool) + 'a {
     move |line, is_partial| {
         if file.is_some() {
-            write_line(line, stream, attrs, clock.stamp(stream, line, time), batch);
+            format.write(line, stream, clock.stamp(stream, line, time), batch);
         }
         if let Some(remote) = remote {
             remote.push(line, stream, time, is_partial);

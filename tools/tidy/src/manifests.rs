@@ -56,6 +56,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "sys",
         ],
     ),
+    ("cri", &["model", "agent", "client", "kube", "registry", "image", "oci"]),
     ("build-client", &["model", "api", "client", "docker-types", "image-io", "oci", "registry", "sys", "http-client"]),
     ("backup", &["api", "sys", "image-io", "volume", "http-client"]),
     ("net", &["model", "sys"]),
@@ -80,6 +81,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "model",
             "api",
+            "cri",
             "docker-api",
             "explain",
             "manager",

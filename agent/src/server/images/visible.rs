@@ -107,6 +107,7 @@ mod tests {
 
     fn tagged(tags: &[&str]) -> ImageSummary {
         ImageSummary {
+            origin: Default::default(),
             id: oci::Digest::sha256(tags[0].as_bytes()),
             repo_tags: tags.iter().copied().map(String::from).collect(),
             repo_digests: Vec::new(),

@@ -100,6 +100,15 @@ pub struct DaemonArgs {
     /// CDI specification directories; later ones take precedence [default: /etc/cdi, /var/run/cdi]
     #[arg(long, global = true, value_name = "DIR")]
     cdi_spec_dir: Vec<PathBuf>,
+    /// Run the pods of a kubelet, which connects to cri.sock in the run directory
+    #[arg(long, global = true)]
+    cri: bool,
+    /// With --cri, the directory whose first file configures the network of pods
+    #[arg(long, global = true, value_name = "DIR", default_value = "/etc/cni/net.d")]
+    cni_conf_dir: PathBuf,
+    /// With --cri, the directories to search for network plugins
+    #[arg(long, global = true, value_name = "DIR", default_values = ["/opt/cni/bin", "/usr/lib/cni"])]
+    cni_bin_dir: Vec<PathBuf>,
     /// Set the parent cgroup or systemd slice for all containers [default under systemd: orca.slice]
     #[arg(long, global = true, value_name = "PARENT", value_parser = parse_cgroup_parent)]
     cgroup_parent: Option<String>,
@@ -215,6 +224,7 @@ impl DaemonArgs {
             }),
             rootless: None,
             cdi: Some(self.cdi_spec_dir).filter(|directories| !directories.is_empty()),
+            cri: self.cri.then_some(daemon::CniDirs { config: self.cni_conf_dir, plugins: self.cni_bin_dir }),
             default_ulimits: self.default_ulimit.into_iter().collect(),
             cgroup_parent: self.cgroup_parent,
             labels: flags::labels(&self.label),
@@ -363,6 +373,11 @@ fn enter_namespaces(user: &UserDaemon, config: &daemon::Config) -> Result<()> {
     if config.users.is_some() {
         let instead = "its containers already use your subordinate IDs; remove the setting, or use sudo".into();
         return Err(Error::Unsupported { what: "--userns-remap for a rootless daemon".into(), instead });
+    }
+
+    if config.cri.is_some() {
+        let instead = "a kubelet needs a daemon that runs as root; remove the setting, or use sudo".into();
+        return Err(Error::Unsupported { what: "--cri for a rootless daemon".into(), instead });
     }
 
     if let Err(error) = daemon::enter_user_manager() {

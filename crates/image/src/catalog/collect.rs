@@ -13,6 +13,8 @@ pub enum Origin {
     Service,
     /// A Compose project.
     Project,
+    /// A kubelet, which deletes its images itself.
+    Kubelet,
     /// A user who pulled, loaded, built or tagged it. Also stands for an unknown origin.
     #[default]
     User,
@@ -52,7 +54,7 @@ impl ImageRecord {
             Origin::Project if self.tags.iter().all(|tag| self.pulled_tags.contains_key(tag)) => {
                 Some(Disuse::LeftByProject)
             }
-            Origin::Project | Origin::User => None,
+            Origin::Project | Origin::Kubelet | Origin::User => None,
         }
     }
 }

@@ -17,10 +17,12 @@ pub struct PruneOptions {
 
 impl Catalog {
     /// Removes untagged images and, with `all`, tagged images too. Keeps images that a container uses, that the
-    /// cluster needs, that have a `registry.orca` tag (other nodes depend on them), or that `filter` rejects.
+    /// cluster needs, that have a `registry.orca` tag (other nodes depend on them), that only a kubelet brought, or
+    /// that `filter` rejects.
     pub fn prune(&mut self, users: &ImageUsers, all: bool, filter: impl Fn(&Digest) -> bool) -> Vec<Removal> {
         let published = format!("{CLUSTER_DOMAIN}/");
         let is_candidate = |record: &ImageRecord| match all {
+            _ if record.origin == super::Origin::Kubelet => false,
             true => !record.tags.iter().any(|tag| tag.starts_with(&published)),
             false => record.tags.is_empty(),
         };

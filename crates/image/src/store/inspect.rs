@@ -22,6 +22,8 @@ pub struct ImageSummary {
     pub layer_sizes: Vec<u64>,
     /// When the image was last tagged, or else added to this node, in seconds since the Unix epoch.
     pub tagged: i64,
+    /// Who brought the image.
+    pub origin: crate::catalog::Origin,
     pub outline: Arc<Outline>,
 }
 
@@ -54,6 +56,7 @@ impl Store {
             size: record.size,
             layer_sizes: record.layer_sizes.clone(),
             tagged: record.tagged,
+            origin: record.origin,
             outline: self.outline(id, &record.manifest)?,
         })
     }

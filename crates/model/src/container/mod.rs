@@ -15,6 +15,7 @@ mod scratch;
 mod security;
 mod setting;
 pub mod start_failure;
+pub mod sysctl;
 mod templating;
 pub mod user;
 mod validation;

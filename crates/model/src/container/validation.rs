@@ -260,6 +260,7 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
         let dotted = name.replace('/', ".");
         let is_ipc = IPC_SYSCTLS.contains(&dotted.as_str()) || dotted.starts_with("fs.mqueue.");
         let is_net = dotted.starts_with("net.");
+        let escapes = crate::sysctl::path(name).split('/').any(|part| part == "..");
         if is_ipc && !matches!(spec.ipc, IpcMode::Private | IpcMode::None | IpcMode::Shareable) {
             return Err(SettingError::new(
                 Setting::Sysctl,
@@ -276,7 +277,7 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
             ));
         }
 
-        if !is_ipc && !is_net && name != "kernel.domainname" {
+        if escapes || !is_ipc && !is_net && name != "kernel.domainname" {
             return Err(SettingError::new(
                 Setting::Sysctl,
                 name,

@@ -46,6 +46,11 @@ pub fn claim_forwarding(family: Family) -> Result<(), Error> {
 /// Turns forwarding off again, and deletes the record.
 pub fn release_forwarding(family: Family) -> Result<(), Error> {
     sysctl_if_present(forwarding_sysctl(family), "0")?;
+    disown_forwarding(family)
+}
+
+/// Deletes the record, and leaves forwarding as it is.
+pub fn disown_forwarding(family: Family) -> Result<(), Error> {
     write_claims(claimed_forwarding().into_iter().filter(|claimed| *claimed != family))
 }
 

@@ -36,7 +36,8 @@ pub use bridge::{
 pub use container_state::{NetnsState, listening_sockets, read_netns_state};
 pub use dump::{device_addresses, host_subnets, local_addresses, mtu_for_address, observe, physical_addresses};
 pub use forwarding::{
-    claim_forwarding, claimed_forwarding, disabled_forwarding_sysctl, enable_forwarding, release_forwarding,
+    claim_forwarding, claimed_forwarding, disabled_forwarding_sysctl, disown_forwarding, enable_forwarding,
+    release_forwarding,
 };
 pub use ingress::{ensure_ingress, ingress_properties, remove_zone_rules};
 pub use link_conf::read_link_properties;

@@ -450,6 +450,23 @@ pub fn remove_forwarding_rules(key: &NodeKey, named_bridges: &[String]) -> Resul
     Ok(())
 }
 
+/// Makes the host forward the traffic of other programs' networks, as a Kubernetes node must. If Orca has turned
+/// forwarding on before, this also lifts the denial that it added then.
+///
+/// # Errors
+/// Fails if the rules or the sysctls cannot be written.
+pub fn forward_for_others() -> Result<(), Error> {
+    for family in netlink::claimed_forwarding() {
+        let mut batch = begin();
+        let mut chains = host_chains()?;
+        let chain = iptables_forward::ensure(&mut batch, &mut chains, family);
+        iptables_forward::accept_by_default(&mut batch, chain);
+        commit(batch)?;
+        netlink::disown_forwarding(family)?;
+    }
+    netlink::enable_forwarding(Family::V4)
+}
+
 #[cfg(test)]
 mod tests {
     use super::InsertPosition::{Before, NotNeeded};

@@ -59,11 +59,20 @@ fn create(batch: &mut Batch, family: Family) -> HostChain {
 
 /// Sets the policy of a chain to `drop`.
 pub(super) fn deny_by_default(batch: &mut Batch, chain: &mut HostChain) {
-    chain.drops = true;
+    set_policy(batch, chain, DROP);
+}
+
+/// Sets the policy of a chain to `accept`.
+pub(super) fn accept_by_default(batch: &mut Batch, chain: &mut HostChain) {
+    set_policy(batch, chain, ACCEPT);
+}
+
+fn set_policy(batch: &mut Batch, chain: &mut HostChain, policy: u32) {
+    chain.drops = policy == DROP;
     batch.message(format!("set the policy of chain {}", chain.label()), NEWCHAIN, 0, &nfgenmsg(chain.family, 0), |a| {
         a.text(1, &chain.table);
         a.text(3, &chain.name);
-        a.be32(5, DROP);
+        a.be32(5, policy);
     });
 }
 

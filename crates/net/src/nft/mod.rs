@@ -34,7 +34,8 @@ pub use dump::{ChainDigests, TableDump};
 pub(crate) use dump::{chains, counted_packets, table_exists};
 pub use forward_rules::{ForwardRules, RuleConflict, UplinkRule};
 pub use host_firewall::{
-    ForwardPolicy, allow_forwarding, input_rules, inspect_firewall, inspect_legacy_firewall, remove_forwarding_rules,
+    ForwardPolicy, allow_forwarding, forward_for_others, input_rules, inspect_firewall, inspect_legacy_firewall,
+    remove_forwarding_rules,
 };
 pub(crate) use iptables_legacy::has_legacy_tables;
 pub use rule_summary::InputRules;

@@ -46,6 +46,14 @@ impl LogFile {
         Ok(log)
     }
 
+    /// Continues in the file that the path names now, and creates it if necessary.
+    pub fn reopen(&mut self) -> Result<()> {
+        let (file, size) = open(&self.path).map_err(ShimError::io("open log", &self.path))?;
+        self.file = Some(file);
+        self.size = size;
+        Ok(())
+    }
+
     /// Returns the number of lines dropped so far.
     #[must_use]
     pub fn dropped_lines(&self) -> u64 {

@@ -1,4 +1,4 @@
-//! Splits output into lines and encodes them in the format of Docker's json-file driver. Pure.
+//! Splits output into lines and encodes them for the log file. Pure.
 
 use crate::time::write_rfc3339;
 
@@ -82,9 +82,38 @@ fn character_boundary(bytes: &[u8], at: usize) -> usize {
     (at.saturating_sub(3)..=at).rev().find(|index| *index > 0 && !continues(index)).unwrap_or(at)
 }
 
+/// The encoding of a log file.
+pub enum Format {
+    /// That of Docker's json-file driver. See [`write_line`] for `attrs`.
+    Json { attrs: Vec<u8> },
+    /// See [`model::shim::LogDriver::Cri`].
+    Cri,
+}
+
+impl Format {
+    /// Appends the record of a line, or of a fragment if `line` does not end in a newline.
+    pub fn write(&self, line: &[u8], stream: Stream, time: u64, out: &mut Vec<u8>) {
+        match self {
+            Self::Json { attrs } => write_line(line, stream, attrs, time, out),
+            Self::Cri => write_cri_line(line, stream, time, out),
+        }
+    }
+}
+
+fn write_cri_line(line: &[u8], stream: Stream, time: u64, out: &mut Vec<u8>) {
+    let full = line.strip_suffix(b"\n");
+
+    write_rfc3339(time, out);
+    out.push(b' ');
+    out.extend_from_slice(stream.name().as_bytes());
+    out.extend_from_slice(if full.is_some() { b" F " } else { b" P " });
+    out.extend_from_slice(full.unwrap_or(line));
+    out.push(b'\n');
+}
+
 /// Appends one json-file line: `{"log":…,"stream":…,"attrs":…,"time":…}`. Invalid UTF-8 becomes U+FFFD, as in Docker.
 /// `attrs` must be empty or already encoded as `"attrs":{…},`.
-pub fn write_line(line: &[u8], stream: Stream, attrs: &[u8], time: u64, out: &mut Vec<u8>) {
+fn write_line(line: &[u8], stream: Stream, attrs: &[u8], time: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"log\":\"");
     for chunk in line.utf8_chunks() {
         escape(chunk.valid().as_bytes(), out);
@@ -185,5 +214,15 @@ mod tests {
                 prop_assert_eq!(value["log"].as_str(), Some(expected.as_ref()));
             }
         }
+    }
+
+    #[test]
+    fn cri_records_mark_fragments_and_keep_bytes() {
+        let mut out = Vec::new();
+        Format::Cri.write(b"a \xff", Stream::Stderr, 1_000_000_001, &mut out);
+        Format::Cri.write(b"\n", Stream::Stdout, 1_000_000_001, &mut out);
+
+        let expected = b"1970-01-01T00:00:01.000000001Z stderr P a \xff\n1970-01-01T00:00:01.000000001Z stdout F \n";
+        assert_eq!(out, expected);
     }
 }

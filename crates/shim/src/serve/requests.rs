@@ -133,6 +133,7 @@ impl Supervisor {
             Request::Resume => self.set_paused("resume", false)?,
             Request::Hold { limit } => self.hold(id, limit)?,
             Request::Release => self.release(id)?,
+            Request::ReopenLog => self.log.as_mut().map_or(Ok(()), crate::log::Log::reopen)?,
             Request::State => return Ok(Some(Reply::State(self.state()))),
         }
         Ok(Some(Reply::Ok))

@@ -65,6 +65,8 @@ pub enum Request {
     Release,
     /// Queries the container's state. Reply: [`Reply::State`].
     State,
+    /// Opens the log file again, after another program has renamed it. Reply: [`Reply::Ok`].
+    ReopenLog,
     /// Waits for the container to exit. Reply: [`Reply::Exit`], once the exit record exists.
     Wait,
     /// Fetches the container's [`ApiSocket`](super::ApiSocket). Reply: [`Reply::Ok`], whose first byte carries the

@@ -305,7 +305,7 @@ pub struct LogTls {
     pub skip_verify: bool,
 }
 
-/// The Docker logging drivers that the shim uses for local files.
+/// The formats of the local files that the shim writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogDriver {
@@ -314,6 +314,8 @@ pub enum LogDriver {
     /// The same format as [`LogDriver::JsonFile`]. The agent applies Docker's defaults for `local` (20 MB, 5 files,
     /// compressed).
     Local,
+    /// The format that a kubelet reads: the time, the stream, `F` for a full line or `P` for a part, and the text.
+    Cri,
     /// Logs are discarded. Attached clients still receive the output.
     None,
 }

@@ -1,0 +1,10 @@
+//! The names of kernel parameters.
+
+/// Returns the path of a sysctl below `/proc/sys`. If the first separator is a dot, dots and slashes are exchanged
+/// (sysctl.d(5)), so the path may contain `..` even if `name` does not.
+pub fn path(name: &str) -> String {
+    if name.matches(['.', '/']).next() == Some("/") {
+        return name.to_owned();
+    }
+    name.split('.').map(|part| part.replace('/', ".")).collect::<Vec<_>>().join("/")
+}
