@@ -63,7 +63,7 @@ start_daemon() {
       --pidfile /run/docker.pid --host "$DOCKER_HOST" --cgroup-parent "/${HOST_DIR##*/}"
       --default-ulimit nofile=1024:4096)
   else
-    command=(env ORCA_NO_DEMO_IMAGE=true "$ORCA" daemon --data-dir "$HOST_DIR/data" --run-dir /run/orca)
+    command=(env ORCA_NO_DEMO_IMAGE="${ORCA_NO_DEMO_IMAGE:-true}" "$ORCA" daemon --data-dir "$HOST_DIR/data" --run-dir /run/orca)
   fi
   case ${MODE:-} in
     runtime) command+=(--add-runtime "orca=$HOST_DIR/orca-runtime" --default-runtime orca) ;;
