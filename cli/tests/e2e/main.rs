@@ -42,6 +42,7 @@ mod compose_watch;
 mod container_commands;
 mod containers;
 mod crash_points;
+mod cri;
 mod daemon_config;
 mod damaged_files;
 mod deploy_output;
