@@ -7,9 +7,9 @@ export LIBSECCOMP_LIB_PATH ?= /usr/lib/$(shell gcc -print-multiarch 2>/dev/null 
 ORCA := $(TARGET)/release/orca
 QUICK_ORCA := $(TARGET)/debug/orca
 
-BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
+BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config protobuf-compiler
 ROOTLESS_PACKAGES := passt uidmap
-TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack crun curl debootstrap docker-registry \
+TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack containernetworking-plugins crun curl debootstrap docker-registry \
 	e2fsprogs git golang-cfssl iperf3 iproute2 iptables iputils-ping jq mount nftables openssh-client openssl pebble python3 \
 	haproxy knot restic runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget $(ROOTLESS_PACKAGES) \
 	binutils cpio debian-archive-keyring kmod qemu-system-x86 udev
@@ -30,8 +30,8 @@ PROFILE := release
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help web web-check lint build install dist quick demo demo-down check check-cross test test-release test-client test-external test-upgrade test-cgroup-v2 test-distributions test-network-vm test-docker-cli test-clients test-conformance record-docker test-all sim sim-scale \
-	test-runtime test-rootless test-arm test-public test-kube test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-matrix bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
+.PHONY: help web web-check lint docs build install dist quick demo demo-down check check-cross test test-release test-client test-external test-upgrade test-cgroup-v2 test-distributions test-network-vm test-docker-cli test-clients test-conformance record-docker test-all sim sim-scale \
+	test-runtime test-rootless test-arm test-public test-kube test-install test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-matrix bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -46,6 +46,10 @@ lint: ## Check shell files with shellcheck, and Python files with ruff and mypy:
 	@tools/scripts/lint $(filter --fix,$(ARGS))
 	@python3 -B tools/scripts/test_lint.py --quiet
 
+docs: ## Build the manual as a site in target/site, and check its links
+	@tools/scripts/need python3
+	@tools/scripts/with-tool mdbook tools/scripts/site
+
 build: web ## Build the optimized release binary
 	@tools/scripts/need $(BUILD_PACKAGES)
 	cargo build --release --locked -p orca
@@ -53,7 +57,7 @@ build: web ## Build the optimized release binary
 install: build ## Install the release binary, man pages and completions: make install [PREFIX=/usr/local]
 	tools/packaging/stage $(ORCA) $(DESTDIR)$(PREFIX)
 
-dist: web ## Write a release into target/dist: make dist [PLATFORMS="linux-aarch64 darwin-aarch64"] [PROFILE=dev]
+dist: web docs ## Write a release into target/dist: make dist [PLATFORMS="linux-aarch64 darwin-aarch64"] [PROFILE=dev]
 	@tools/scripts/need $(BUILD_PACKAGES) python3
 	$(if $(filter dev,$(PROFILE)),$(CLIPPY)) tools/packaging/release $(PROFILE) $(PLATFORMS)
 
@@ -69,7 +73,7 @@ demo: quick ## Start the daemon and an example application
 demo-down: ## Remove the example application
 	$(QUICK_ORCA) down -f examples/hello/compose.yml -v
 
-check: web-check lint ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
+check: web-check lint docs ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
 	@tools/scripts/need $(BUILD_PACKAGES) curl perl python3 wget
 	@$(CLIPPY) tools/scripts/test check $(ARGS)
 
@@ -77,7 +81,7 @@ check-cross: ## Type-check the client for macOS and the whole binary for ARM Lin
 	@tools/scripts/need $(BUILD_PACKAGES)
 	@tools/scripts/check-cross
 
-test: web-check lint ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
+test: web-check lint docs ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(IMAGE_PACKAGES)
 	@$(CLIPPY) tools/scripts/test test $(ARGS)
 
@@ -95,6 +99,14 @@ test-client: web ## Drive a daemon with the client-only build, as used on macOS 
 test-external: ## Run the tests with virtual machines and third-party clients (needs root)
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	@$(CLIPPY) tools/scripts/test external $(ARGS)
+
+# Cargo ignores .cargo/config.toml for a Git source, unless it runs in the checkout.
+INSTALL_TESTS := ^(docs::readme|attach::init_forwards|cluster::(workers_join|cluster_survives))
+test-install: web ## Test the binary that `cargo install --git` builds from the last commit (needs root): make test-install [PROFILE=dev]
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	cd / && env -u LIBSECCOMP_LIB_PATH cargo install --locked --force --git "file://$(CURDIR)" --profile $(PROFILE) \
+		--root "$(CURDIR)/target/installed" --target-dir "$(CURDIR)/target/installed/build" orca
+	@ORCA_TEST_BINARY="$(CURDIR)/target/installed/bin/orca" $(CLIPPY) tools/scripts/test test -E 'binary(e2e) & test(/$(INSTALL_TESTS)/)'
 
 # The last commit that writes the previous format of the Raft log.
 PREVIOUS_FORMAT_COMMIT := c694da8f2
@@ -154,8 +166,9 @@ test-conformance: ## Run a suite of Compose cases from outside the repository: m
 	@[ -d "$(CASES)" ] || { echo "CASES must name a directory of cases: make test-conformance CASES=DIRECTORY" >&2; exit 2; }
 	COMPOSE_CASES="$$(realpath "$(CASES)")" $(CLIPPY) cargo test --locked -q -p compose-spec --test integration -- --nocapture conformance::given_suite
 
-test-kube: quick ## Compare single pods with `podman kube play` (needs root and micromamba)
+test-kube: quick ## Run a kubelet on Orca, and compare `orca kube deploy` with one on containerd (needs root and micromamba)
 	@tools/scripts/need $(TEST_PACKAGES)
+	chaos-tests/compat/kube/run-kubelet $(QUICK_ORCA)
 	chaos-tests/compat/kube/compare-pods $(QUICK_ORCA)
 
 test-rebuild: quick ## Destroy a cluster and rebuild it from a real S3 server (needs root and micromamba)
@@ -178,7 +191,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-upgrade test-cgroup-v2 test-distributions test-network-vm test-runtime test-rootless test-clients test-kube test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-install test-client test-dashboard test-docker-cli test-external test-upgrade test-cgroup-v2 test-distributions test-network-vm test-runtime test-rootless test-clients test-kube test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s) ORCA_ALL_SEEDS=1 SEEDS=40
 	$(MAKE) chaos MINUTES=0 SEED=1
 
@@ -215,6 +228,7 @@ bench: bench-peers build ## Compare with Docker, Podman, Nomad and others, and u
 bench-engine: bench-peers build ## Benchmark one node against Docker, Podman and crun (needs root): make bench-engine [ARGS="run_rm ps"]
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(if $(filter compose_load,$(or $(ARGS),compose_load)),$(BUILD_BENCHES) --bin compose_load)
+	$(if $(filter pods,$(or $(ARGS),pods)),$(BUILD_BENCHES) --bin cri_pods)
 	@tools/benches/run engine $(ORCA) $(ARGS)
 
 bench-matrix: bench-peers build ## Time every everyday operation through each interface, at two sizes (needs root): make bench-matrix [ARGS=matrix_images]
@@ -283,4 +297,4 @@ man: build ## Write man pages into target/man
 	$(ORCA) man target/man
 
 deny: ## Check dependencies for licences, sources and security advisories
-	@tools/scripts/deny
+	@tools/scripts/with-tool cargo-deny tools/scripts/deny

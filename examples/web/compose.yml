@@ -1,4 +1,4 @@
-# A site with HTTPS, canary releases and a nightly backup. See docs/guides/web-application.md.
+# A site with HTTPS, canary releases and a nightly backup. See README.md.
 services:
   web:
     build: .

@@ -1,4 +1,4 @@
-//! Runs `examples/web` on three nodes, as in `docs/guides/web-application.md`.
+//! Runs `examples/web` on three nodes.
 
 use std::path::Path;
 use std::process::{Command, Output};

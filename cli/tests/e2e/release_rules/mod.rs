@@ -1,4 +1,4 @@
-//! Tests for the rules of `docs/guides/releases.md`, with the stack `shop` on one node.
+//! Tests for the rules of `docs/reference/rollouts.md`, with the stack `shop` on one node.
 
 mod failures;
 mod reports;
