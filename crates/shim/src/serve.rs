@@ -3,6 +3,7 @@
 //! - [`clients`]: connections and their buffers
 //! - [`requests`]: request handling
 //! - [`execs`]: exec processes
+//! - [`discard`]: the output of their background processes
 //! - [`exec_tree`], [`tracee`], [`stopwatch`]: ending an exec with its descendants
 //! - [`holds`]: temporary pauses
 //! - [`streams`]: standard input and output
@@ -14,6 +15,7 @@
 
 mod backlog;
 mod clients;
+mod discard;
 mod exec_tree;
 mod execs;
 mod exit;
@@ -97,6 +99,7 @@ pub struct Supervisor {
     lease: Option<lease::LeaseWatch>,
     clients: Vec<Client>,
     execs: Vec<Exec>,
+    discarded: discard::Discarded,
     next_id: u64,
     buffer: Vec<u8>,
 }
@@ -156,6 +159,7 @@ impl Supervisor {
             lease,
             clients: Vec::new(),
             execs: Vec::new(),
+            discarded: discard::Discarded::default(),
             next_id: 0,
             buffer: Vec::new(),
         })

@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use model::shim::frame::Kind;
-use model::shim::{ExecRequest, Reply, StdinMode};
+use model::shim::{ExecRequest, LogDriver, Reply, StdinMode};
 use runtime::{ErrorPipe, LaunchStatus};
 
 use super::clients::Role;
@@ -18,7 +18,7 @@ use crate::runtime::ProcessIo;
 use crate::terminal;
 
 /// How long to keep reading what the background processes of an exited exec write to its output, as in Docker. A later
-/// write fails with `EPIPE`.
+/// write fails with `EPIPE`, except in the pod of a kubelet, where it is discarded.
 const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
 /// How long to keep reading an exited exec's output if its client is slow.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -226,8 +226,10 @@ impl Supervisor {
             if slow && now < ended.at + SLOW_CLIENT_TIMEOUT {
                 ended.deadline = ended.deadline.max(now + super::DRAIN_GRACE);
             } else if now >= ended.deadline {
-                exec.stdout = None;
-                exec.stderr = None;
+                let pipes = [exec.stdout.take(), exec.stderr.take()];
+                if self.spec.log.driver == LogDriver::Cri && !exec.is_terminal {
+                    pipes.into_iter().flatten().for_each(|pipe| self.discarded.add(pipe));
+                }
                 exec.error_pipe = None;
             }
         }

@@ -18,6 +18,7 @@ enum EventSource {
     Output(Stream),
     ExecOutput(u64, Stream),
     ExecWritable(u64, Stream),
+    Discarded(RawFd),
     Signals,
     Input,
     ExecInput(u64),
@@ -105,6 +106,10 @@ impl Supervisor {
             }
         }
 
+        for fd in self.discarded.fds() {
+            add(fd, libc::POLLIN, EventSource::Discarded(fd));
+        }
+
         add(raw_fd(&self.signals), libc::POLLIN, EventSource::Signals);
         if let Some(sink) = self.input.as_ref().filter(|sink| sink.has_pending()) {
             add(sink.raw_fd(), libc::POLLOUT, EventSource::Input);
@@ -138,6 +143,7 @@ impl Supervisor {
                     self.forward_exec_output(id, Stream::Stderr, false);
                 }
             }
+            EventSource::Discarded(fd) => self.discarded.drain(fd, &mut self.buffer),
             EventSource::Signals => self.read_signals(),
             EventSource::Input => {
                 if self.input.as_mut().is_some_and(|sink| !sink.flush()) {
