@@ -18,6 +18,17 @@ pub struct Counters {
     pub rss: u64,
     pub page_faults: u64,
     pub major_page_faults: u64,
+    /// The elapsed periods of the CPU quota.
+    pub periods: u64,
+    /// The periods in which the quota ran out.
+    pub throttled_periods: u64,
+}
+
+impl Counters {
+    /// Returns the memory in bytes that the kernel cannot easily reclaim.
+    pub fn working_set(&self) -> u64 {
+        self.usage.memory.saturating_sub(self.usage.inactive_file)
+    }
 }
 
 /// The traffic of a network interface.
@@ -49,7 +60,7 @@ impl Pods {
 
         let mut sum = Counters::default();
         for member in self.containers.pod_members(Some(sandbox.record.id)) {
-            let Counters { usage, rss, page_faults, major_page_faults } = self.member_counters(member.id);
+            let Counters { usage, rss, page_faults, major_page_faults, .. } = self.member_counters(member.id);
             sum.usage.cpu += usage.cpu;
             sum.usage.memory += usage.memory;
             sum.usage.inactive_file += usage.inactive_file;
@@ -82,7 +93,8 @@ impl Pods {
 
 fn read(cgroup: &Cgroup) -> Counters {
     let mut files = CounterFiles::default();
-    let stat = files.details(cgroup).memory_stat;
+    let details = files.details(cgroup);
+    let stat = &details.memory_stat;
     let value = |v1: &str, v2: &str| stat.get(v1).or(stat.get(v2)).copied().unwrap_or_default();
 
     Counters {
@@ -90,5 +102,7 @@ fn read(cgroup: &Cgroup) -> Counters {
         rss: value("total_rss", "anon"),
         page_faults: value("total_pgfault", "pgfault"),
         major_page_faults: value("total_pgmajfault", "pgmajfault"),
+        periods: details.periods,
+        throttled_periods: details.throttled_periods,
     }
 }

@@ -66,7 +66,7 @@ start_control_plane() {
     --controllers deployment,replicaset,job,nodelifecycle,garbagecollector
 }
 
-# start_kubelet SOCKET: starts the kubelet on a runtime, and waits until the node is ready.
+# start_kubelet SOCKET [SETTING]: starts the kubelet on a runtime, and waits until the node is ready.
 start_kubelet() {
   cat >kubelet.yaml <<CONFIG
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -81,6 +81,7 @@ evictionHard: {memory.available: 10Mi}
 imageGCHighThresholdPercent: 100
 containerLogMaxSize: 64Ki
 containerLogMonitorInterval: 3s
+${2:-}
 CONFIG
   background kubelet kubelet --config kubelet.yaml --kubeconfig kubeconfig
   await "the node is ready" kubectl wait --for condition=Ready --timeout 1s node/testhost

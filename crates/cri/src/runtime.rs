@@ -12,13 +12,17 @@ use k8s_cri::v1 as wire;
 use k8s_cri::v1::runtime_service_server::RuntimeService;
 use tonic::{Request, Response};
 
-use crate::convert::{self, container, has_labels, sandbox, stats};
+use crate::convert::{self, container, has_labels, metrics, sandbox, stats};
 use crate::exec;
 use crate::status::{Result, complete, from_pods, if_found, required, unsupported};
 use crate::streaming::{self, Operation};
 
 /// The version of the kubelet's interface that every runtime reports.
 const KUBELET_API_VERSION: &str = "0.1.0";
+
+/// Selects the sandboxes that are ready.
+const READY: Option<wire::PodSandboxStateValue> =
+    Some(wire::PodSandboxStateValue { state: wire::PodSandboxState::SandboxReady as i32 });
 
 /// The handlers of the runtime service.
 pub struct Runtime {
@@ -334,8 +338,7 @@ impl RuntimeService for Runtime {
         request: Request<wire::ListPodSandboxStatsRequest>,
     ) -> Result<Response<wire::ListPodSandboxStatsResponse>> {
         let wire::PodSandboxStatsFilter { id, label_selector } = request.into_inner().filter.unwrap_or_default();
-        let state = Some(wire::PodSandboxStateValue { state: wire::PodSandboxState::SandboxReady.into() });
-        let sandboxes = self.sandboxes(wire::PodSandboxFilter { id, state, label_selector });
+        let sandboxes = self.sandboxes(wire::PodSandboxFilter { id, state: READY, label_selector });
 
         let stats = self.read(move |node| sandboxes.iter().map(|it| stats::of_sandbox(node, it)).collect()).await?;
         Ok(Response::new(wire::ListPodSandboxStatsResponse { stats }))
@@ -359,13 +362,17 @@ impl RuntimeService for Runtime {
         &self,
         _: Request<wire::ListMetricDescriptorsRequest>,
     ) -> Result<Response<wire::ListMetricDescriptorsResponse>> {
-        Err(unsupported("metrics through CRI"))
+        Ok(Response::new(wire::ListMetricDescriptorsResponse { descriptors: metrics::descriptors() }))
     }
 
     async fn list_pod_sandbox_metrics(
         &self,
         _: Request<wire::ListPodSandboxMetricsRequest>,
     ) -> Result<Response<wire::ListPodSandboxMetricsResponse>> {
-        Err(unsupported("metrics through CRI"))
+        let sandboxes = self.sandboxes(wire::PodSandboxFilter { state: READY, ..Default::default() });
+
+        let pod_metrics =
+            self.read(move |node| sandboxes.iter().map(|it| metrics::of_sandbox(node, it)).collect()).await?;
+        Ok(Response::new(wire::ListPodSandboxMetricsResponse { pod_metrics }))
     }
 }

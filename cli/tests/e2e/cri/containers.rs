@@ -193,6 +193,40 @@ fn limits_change_in_place_and_usage_is_reported() {
 }
 
 #[test]
+fn metrics_have_the_names_and_labels_of_cadvisor() {
+    let kubelet = Kubelet::start();
+    let pod = kubelet.run_pod("shop");
+    kubelet.run(&pod, sleeper("main"));
+
+    let request = wire::ListMetricDescriptorsRequest {};
+    let descriptors = kubelet.call(kubelet.runtime().list_metric_descriptors(request)).unwrap().descriptors;
+    let request = wire::ListPodSandboxMetricsRequest {};
+    let pod = kubelet.call(kubelet.runtime().list_pod_sandbox_metrics(request)).unwrap().pod_metrics.remove(0);
+
+    let has = |metrics: &[wire::Metric], name: &str, label: (&str, &str)| {
+        let keys = &descriptors.iter().find(|descriptor| descriptor.name == name).unwrap().label_keys;
+        metrics.iter().filter(|metric| metric.name == name).any(|metric| {
+            assert_eq!(metric.label_values.len(), keys.len());
+            keys.iter().zip(&metric.label_values).any(|(key, value)| (key.as_str(), value.as_str()) == label)
+        })
+    };
+    assert!(has(&pod.container_metrics[0].metrics, "container_memory_working_set_bytes", ("container", "main")));
+    assert!(has(&pod.container_metrics[0].metrics, "container_cpu_usage_seconds_total", ("pod", "shop")));
+    assert!(has(&pod.metrics, "container_network_receive_bytes_total", ("interface", "eth0")));
+}
+
+#[test]
+fn background_process_of_a_hook_survives_its_output() {
+    let kubelet = Kubelet::start();
+    let id = kubelet.run(&kubelet.run_pod("shop"), sleeper("main"));
+
+    // It writes more than a pipe holds, after the hook has returned.
+    kubelet.exec(&id, "mkfifo /go; (cat /go; seq 100000 && seq 100000 >&2 && touch /done) &");
+    kubelet.exec(&id, "echo >/go");
+    kubelet.node.wait_for("the process has finished", || kubelet.exec(&id, "ls /done 2>&1 || true") == "/done");
+}
+
+#[test]
 fn command_that_times_out_is_killed_with_its_children() {
     let kubelet = Kubelet::start();
     let id = kubelet.run(&kubelet.run_pod("shop"), sleeper("main"));

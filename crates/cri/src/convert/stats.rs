@@ -63,7 +63,7 @@ fn cpu(counters: Counters, timestamp: i64) -> wire::CpuUsage {
 }
 
 fn memory(counters: Counters, timestamp: i64) -> wire::MemoryUsage {
-    let working_set = counters.usage.memory.saturating_sub(counters.usage.inactive_file);
+    let working_set = counters.working_set();
     wire::MemoryUsage {
         timestamp,
         working_set_bytes: count(working_set),
