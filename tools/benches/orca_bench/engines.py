@@ -63,6 +63,9 @@ class Engine(Client):
         self.daemon = None
         sandbox.at_exit(self.stop)
         self.start()
+        self.import_image(archive)
+
+    def import_image(self, archive):
         self.run("import", archive, "busybox")
 
     def start(self, namespaces=NEW_NAMESPACES):

@@ -13,6 +13,7 @@ CACHE = Path(os.environ.get("COMPAT_CACHE", ROOT / "target/compat")).resolve()
 DOCKER, CONDA, DEBIAN = CACHE / "docker", CACHE / "peers/conda", CACHE / "peers/root"
 PACKAGES = {
     "docker.io": "Docker",
+    "containerd": "containerd",
     "docker-cli": "Docker CLI",
     "docker-compose": "Compose",
     "podman": "Podman",
@@ -36,7 +37,7 @@ def versions():
     """Returns the versions of the installed packages. Compose and wireguard-go do not report theirs correctly."""
     records = [path for prefix in (DOCKER / "conda", CONDA) for path in prefix.glob("conda-meta/*.json")]
     found = dict(path.name.rsplit("-", 2)[:2] for path in records)
-    for root, package in [(DOCKER / "root", "docker.io"), (DEBIAN, "wireguard-go")]:
+    for root, package in [(DOCKER / "root", "docker.io"), (DOCKER / "root", "containerd"), (DEBIAN, "wireguard-go")]:
         for path in root.glob(f"usr/share/doc/{package}/changelog.Debian.gz"):
             found[package] = re.search(rb"\(([\d.]+)", gzip.decompress(path.read_bytes()))[1].decode()
     return {name: found.get(package) for package, name in PACKAGES.items()}

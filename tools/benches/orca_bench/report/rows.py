@@ -8,6 +8,7 @@ AHEAD, BEHIND, EQUAL = "ahead", "behind", "within the noise"
 PEERS = {
     "docker": "Docker",
     "podman": "Podman",
+    "containerd": "containerd",
     "swarm": "Swarm",
     "nomad": "Nomad",
     "crun": "crun",
@@ -45,6 +46,9 @@ COMPARISONS = [
     Metric("boot", "from_power_on_s", "Boot 50 containers, from power-on", "s", "target"),
     Metric("boot", "from_unit_s", "Boot 50 containers, from engine start", "s", "target"),
     Metric("parallel_50", "s", "Start 50 containers concurrently", "s"),
+    Metric("pods", "one.ms", "Start and remove a pod", "ms", "target", ("containerd",)),
+    Metric("pods", "many.ms", "Start and remove 110 pods concurrently", "ms", "target", ("containerd",)),
+    Metric("pods", "few.mib", "PSS of a node with 20 pods", "MiB", "target_memory", ("containerd",)),
     Metric("engine_api", "run_rm.ms", "Run a container with the Docker CLI", "ms"),
     Metric("shim_cpu", "with_seccomp_profile.cpu_ms", "Runtime CPU time per container", "ms"),
     Metric("shim_cpu", "cpu_ms", "Runtime CPU time without seccomp", "ms", "target_cpu", ("crun",)),

@@ -11,6 +11,7 @@ DOCKER = ["Docker", "runc", "Docker CLI"]
 PROGRAMS = {
     "Docker": [*DOCKER, "Compose"],
     "Swarm": DOCKER,
+    "containerd": ["containerd", "runc"],
     "Podman": ["Podman", "crun"],
     "rsync over SSH": ["rsync"],
 }

@@ -5,7 +5,7 @@ import json
 import statistics
 from pathlib import Path
 
-from .. import autoscaling, engine_api, health, plan, project, proxy, rootless, scaling, shim, streams
+from .. import autoscaling, engine_api, health, plan, pods, project, proxy, rootless, scaling, shim, streams
 from ..measure import MIB, bench_binary, compare, pss_bytes, rounded, run_json, spread
 from ..podman import Podman
 from .base import SingleHostSuite
@@ -73,6 +73,10 @@ class Suite(SingleHostSuite):
 
         return {**compare(self.with_podman, sample, 3), "target_shim": 1}
 
+    def pods(self):
+        """Starting and removing pods at the CRI socket, and the memory that 20 need, against containerd."""
+        return pods.measure(self.archive, self.orca_binary)
+
     def compose_load(self):
         """Time to load a project of 1,000 services, compared with only parsing its YAML."""
         return run_json([bench_binary(self.orca_binary, "compose_load")])
@@ -138,6 +142,7 @@ MEASUREMENTS = [
     Suite.engine_api,
     Suite.up_down,
     Suite.parallel_50,
+    Suite.pods,
     Suite.create_cost,
     Suite.logs_rate,
     Suite.compose_load,
