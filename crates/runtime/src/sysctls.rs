@@ -61,8 +61,6 @@ fn namespace_of(path: &str) -> Option<CloneFlags> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     #[test]
     fn interface_name_may_contain_a_dot() {
         for name in ["net.ipv4.conf.eth0/7.forwarding", "net/ipv4/conf/eth0.7/forwarding"] {

@@ -1,5 +1,5 @@
-//! The HTTP server for exec, attach and port forwarding. A gRPC call returns a URL, to which the kubelet then passes its
-//! client's connection.
+//! The HTTP server for exec, attach and port forwarding. A gRPC call returns a URL, to which the kubelet then passes
+//! its client's connection.
 //!
 //! - `server`: the URLs and the handshake
 //! - `spdy`, `websocket`: two ways to carry several `channel`s on one connection
