@@ -193,6 +193,15 @@ fn limits_change_in_place_and_usage_is_reported() {
 }
 
 #[test]
+fn pod_without_a_default_interface_reports_no_network() {
+    let kubelet = Kubelet::start();
+    let request = wire::PodSandboxStatsRequest { pod_sandbox_id: kubelet.run_pod("empty") };
+
+    let stats = kubelet.call(kubelet.runtime().pod_sandbox_stats(request)).unwrap().stats.unwrap();
+    assert_eq!(stats.linux.unwrap().network, None);
+}
+
+#[test]
 fn metrics_have_the_names_and_labels_of_cadvisor() {
     let kubelet = Kubelet::start();
     let pod = kubelet.run_pod("shop");

@@ -45,10 +45,14 @@ pub fn of_sandbox(node: &Node, pod: &Sandbox) -> wire::PodSandboxStats {
 
     let mut interfaces = Vec::from_iter(node.pods.pod_traffic(pod).into_iter().map(interface));
     let default_interface = interfaces.extract_if(.., |interface| interface.name == "eth0").next();
+    // A network without a default interface crashes the kubelet.
+    let network =
+        default_interface.is_some().then_some(wire::NetworkUsage { timestamp, default_interface, interfaces });
+
     let linux = wire::LinuxPodSandboxStats {
         cpu: Some(cpu(counters, timestamp)),
         memory: Some(memory(counters, timestamp)),
-        network: Some(wire::NetworkUsage { timestamp, default_interface, interfaces }),
+        network,
         process: Some(wire::ProcessUsage { timestamp, process_count: count(counters.usage.pids) }),
         containers: node.pods.members(Some(pod.record.id)).iter().map(|view| of_container(node, view)).collect(),
     };
