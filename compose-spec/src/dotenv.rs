@@ -5,7 +5,7 @@
 //! literal. Double-quoted values support escapes and are interpolated. Quoted values may span lines.
 
 use indexmap::IndexMap;
-use model::text::{ENTRIES_MAX, TextError, decode, invisible_hint, literal_entries};
+use model::text::{ENTRIES_MAX, Lossy, TextError, invisible_hint, literal_entries};
 
 use crate::budget::Budget;
 use crate::error::{Error, Warning};
@@ -83,8 +83,9 @@ pub fn parse(
     into: &mut Variables,
     warnings: &mut Vec<Warning>,
 ) -> Result<(), Error> {
-    let text = decode(bytes).map_err(|error| in_file(file, error))?;
-    let mut parser = Parser { rest: &text, line: 1, lookup, into, unset: None, budget: Budget::default() };
+    let source = Lossy::decode(bytes).map_err(|error| in_file(file, error))?;
+    let mut parser =
+        Parser { source: &source, rest: &source.text, line: 1, lookup, into, unset: None, budget: Budget::default() };
     for _ in 0..=ENTRIES_MAX {
         let statement = parser.statement();
         if let Some(UnsetVariable { line, key, name }) = parser.unset.take() {
@@ -126,6 +127,7 @@ fn in_file(file: &str, error: TextError) -> Error {
 }
 
 struct Parser<'a> {
+    source: &'a Lossy<'a>,
     rest: &'a str,
     line: usize,
     lookup: &'a Lookup<'a>,
@@ -169,6 +171,11 @@ impl Parser<'_> {
         let line = self.line;
         let mut unset = Vec::new();
         let value = self.value(&mut unset)?;
+        if let Err(error) = self.source.check(&value, line) {
+            self.line = line;
+            return Err(error.reason);
+        }
+
         self.unset = unset.into_iter().next().map(|name| UnsetVariable { line, key: key.clone(), name });
         self.into.insert(key, value);
         Ok(true)
@@ -205,6 +212,7 @@ impl Parser<'_> {
                 _ => {
                     let line = self.rest.lines().next().unwrap_or_default();
                     let character = c.to_string();
+                    self.source.check(&character, self.line).map_err(|error| error.reason)?;
                     let hint = invisible_hint(&character);
                     return Err(format!("unexpected character {character:?} in variable name {line:?}{hint}"));
                 }
@@ -320,6 +328,18 @@ mod tests {
 
     fn env(name: &str) -> Option<String> {
         (name == "OUTER").then(|| "outer".to_owned())
+    }
+
+    #[test]
+    fn only_comments_may_have_invalid_bytes() {
+        let mut into = Variables::new();
+        let mut read = |bytes| parse(bytes, ".env", &env, &mut into, &mut Vec::new()).map_err(|it| it.to_string());
+
+        assert_eq!(read(b"# caf\xe9\nA=1 # caf\xe9\n"), Ok(()));
+        for bytes in [b"B=caf\xe9\n".as_slice(), b"B='1\n# caf\xe9'", b"caf\xe9=1"] {
+            assert!(read(bytes).unwrap_err().contains("invalid UTF-8"));
+        }
+        assert_eq!(into, Variables::from([("A".into(), "1".into())]));
     }
 
     fn read(text: &str) -> Result<Vec<(String, String)>, Error> {

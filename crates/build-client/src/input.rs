@@ -116,7 +116,7 @@ impl BuildSources {
 pub fn archive_ignore_rules(tree: &BuildContext, name: &str) -> Result<IgnoreRules> {
     for file in [format!("{name}.dockerignore"), ".dockerignore".to_owned()] {
         let Some(bytes) = tree.read_archive_file(&file)? else { continue };
-        let text = model::text::decode(&bytes).map_err(|error| Error::Input(format!("{file}: {error}")))?;
+        let text = model::text::decode_commented(&bytes).map_err(|error| Error::Input(format!("{file}: {error}")))?;
         return IgnoreRules::parse(&text).map_err(|reason| Error::Input(format!("{file}: {reason}")));
     }
     Ok(IgnoreRules::default())

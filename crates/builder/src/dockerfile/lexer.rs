@@ -1,5 +1,6 @@
 //! Splits a Dockerfile into logical lines. Handles parser directives, comments, line continuations and heredocs.
 
+use model::text::{Lossy, TextError};
 use serde_json::Value;
 
 use super::lint_config::LintConfig;
@@ -54,9 +55,10 @@ pub(super) fn split(bytes: &[u8]) -> Result<(Directives, Vec<Line>), ParseError>
         return Err(ParseError::at(Span::line(1), message));
     }
 
-    let text = model::text::decode(bytes).map_err(|error| ParseError::at(Span::line(error.line), error.reason))?;
-    let original: Vec<&str> = text.split_inclusive('\n').collect();
-    let raw: Vec<&str> = text.lines().map(|line| line.trim_end_matches('\r')).collect();
+    let invalid_text = |error: TextError| ParseError::at(Span::line(error.line), error.reason);
+    let file = Lossy::decode(bytes).map_err(invalid_text)?;
+    let original: Vec<&str> = file.text.split_inclusive('\n').collect();
+    let raw: Vec<&str> = file.text.lines().map(|line| line.trim_end_matches('\r')).collect();
     let directives = directives(&raw)?;
     let mut lines = Vec::new();
     let mut at = 0;
@@ -69,6 +71,7 @@ pub(super) fn split(bytes: &[u8]) -> Result<(Directives, Vec<Line>), ParseError>
 
         let start = at;
         let (text, after, has_gap) = join(&raw, at, directives.escape);
+        file.check(&text, start + 1).map_err(invalid_text)?;
         at = after;
         let span = Span { first: start + 1, last: after };
         let empty_continuation = has_gap.then_some(after);
@@ -76,6 +79,7 @@ pub(super) fn split(bytes: &[u8]) -> Result<(Directives, Vec<Line>), ParseError>
         if supports_heredocs(&line.text) {
             for heredoc in heredoc_markers(&line.text, directives.escape) {
                 let (heredoc, after) = read_heredoc(heredoc, &original, at, start)?;
+                file.check(&heredoc.content, at + 1).map_err(invalid_text)?;
                 line.heredocs.push(heredoc);
                 at = after;
             }

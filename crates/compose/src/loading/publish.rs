@@ -307,7 +307,7 @@ fn secret_warnings(bundle: &Bundle, with_env: bool) -> Result<Vec<String>> {
 
     for path in bundle.env_files.keys().filter(|_| with_env) {
         let bytes = read(path)?.unwrap_or_default();
-        let text = model::text::decode(&bytes);
+        let text = model::text::Lossy::decode(&bytes).map(|lossy| lossy.text);
         scan(path, &text.map_err(|error| Error::Compose(format!("{}: {error}", path.display())))?);
     }
 

@@ -105,7 +105,7 @@ fn load_ignore_context(files: &LocalFiles, service: &Service<'_>) -> Result<Opti
         let read = files.read(&path);
         let read = read.map_err(|error| Error::Compose(format!("{}: {}", path.display(), error.reason)))?;
         if let Some(bytes) = read {
-            let text = model::text::decode(&bytes);
+            let text = model::text::decode_commented(&bytes);
             let text = text.map_err(|error| Error::Compose(format!("{}: {error}", path.display())))?;
 
             // As in Compose, a file that starts from `*` and lists what the build needs does not limit what is watched.

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::io;
 
+use encoding_rs::Encoding;
+
 use super::input;
 
 /// The maximum size of a file for [`read`], in bytes.
@@ -30,16 +32,51 @@ impl From<TextError> for io::Error {
 /// # Errors
 /// Fails on an invalid byte, and on NUL, which is how UTF-16 without a mark appears. The error does not quote the file.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
-    let is_invalid = |c: char| c == '\0' || (is_malformed && c == char::REPLACEMENT_CHARACTER);
-    let Some(at) = text.find(is_invalid) else { return Ok(text) };
+    decode_lines(bytes, |_| true)
+}
 
-    let reason = if text[at..].starts_with('\0') {
-        "found a NUL byte, as in UTF-16 that PowerShell's >> appends: save the file as UTF-8".to_owned()
-    } else {
-        format!("invalid {}: save the file as UTF-8", encoding.name())
-    };
-    Err(TextError { line: 1 + text[..at].matches('\n').count(), reason })
+/// Like [`decode`], for a file in which every line that starts with `#` is a comment, and may have invalid bytes.
+pub fn decode_commented(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+    decode_lines(bytes, |line| !line.starts_with('#'))
+}
+
+fn decode_lines(bytes: &[u8], is_used: fn(&str) -> bool) -> Result<Cow<'_, str>, TextError> {
+    let lossy = Lossy::decode(bytes)?;
+    for (number, line) in (1..).zip(lossy.text.lines()).filter(|(_, line)| is_used(line)) {
+        lossy.check(line, number)?;
+    }
+    Ok(lossy.text)
+}
+
+/// A text file with U+FFFD in place of invalid bytes. These are harmless in comments, so a parser checks the rest.
+pub struct Lossy<'a> {
+    pub text: Cow<'a, str>,
+    /// The file's encoding, if a byte was invalid.
+    violated: Option<&'static Encoding>,
+}
+
+impl<'a> Lossy<'a> {
+    /// Like [`decode`], but fails only on NUL.
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, TextError> {
+        let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+        if let Some((before, _)) = text.split_once('\0') {
+            let reason = "found a NUL byte, as in UTF-16 that PowerShell's >> appends: save the file as UTF-8".into();
+            return Err(TextError { line: 1 + before.matches('\n').count(), reason });
+        }
+        Ok(Self { text, violated: is_malformed.then_some(encoding) })
+    }
+
+    /// Checks a part of the text that starts at `line`.
+    ///
+    /// # Errors
+    /// Fails if the part had an invalid byte.
+    pub fn check(&self, part: &str, line: usize) -> Result<(), TextError> {
+        let Some(encoding) = self.violated else { return Ok(()) };
+        let Some((before, _)) = part.split_once(char::REPLACEMENT_CHARACTER) else { return Ok(()) };
+
+        let reason = format!("invalid {}: save the file as UTF-8", encoding.name());
+        Err(TextError { line: line + before.matches('\n').count(), reason })
+    }
 }
 
 /// Reads a text of at most 1 MiB. See [`read_within`].
@@ -124,6 +161,13 @@ mod tests {
         ] {
             assert_eq!(replace_invalid(bytes), expected);
         }
+    }
+
+    #[test]
+    fn only_comments_may_have_invalid_bytes() {
+        assert_eq!(decode_commented(b"# caf\xe9\na").unwrap(), "# caf\u{fffd}\na");
+        assert_eq!(decode_commented(b"# caf\xe9\ncaf\xe9").unwrap_err().line, 2);
+        assert_eq!(decode(b"# caf\xe9\na").unwrap_err().line, 1);
     }
 
     #[test]

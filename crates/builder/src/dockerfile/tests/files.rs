@@ -29,6 +29,15 @@ fn utf16_is_decoded_and_invalid_bytes_are_refused() {
 }
 
 #[test]
+fn comments_may_have_invalid_bytes_but_heredocs_may_not() {
+    let file = Dockerfile::parse_bytes(b"# caf\xe9\nFROM a\nRUN b \\\n  # caf\xe9\n  c\n").unwrap();
+    assert_eq!(file, parsed("# cafe\nFROM a\nRUN b \\\n  # cafe\n  c\n"));
+
+    let error = Dockerfile::parse_bytes(b"FROM a\nCOPY <<E /b\nc\n# caf\xe9\nE\n").unwrap_err().to_string();
+    assert!(error.contains("line 4: invalid UTF-8"), "{error}");
+}
+
+#[test]
 fn continuations_skip_comments_and_empty_lines() {
     let file = parsed(
         "\u{feff}# syntax=docker/dockerfile:1\n# escape=`\n\n# a comment\nFROM a \nRUN one `\n  # inside\n\n  two `  \n three\r\nRUN four ``\n",

@@ -54,7 +54,8 @@ impl Directory {
             Some(text) => text.clone(),
             None => self.read(&[".dockerignore".to_owned()])?.read_archive_file(".dockerignore")?.unwrap_or_default(),
         };
-        let text = model::text::decode(&ignore).map_err(|error| Error::Input(format!(".dockerignore: {error}")))?;
+        let text =
+            model::text::decode_commented(&ignore).map_err(|error| Error::Input(format!(".dockerignore: {error}")))?;
         let patterns = ignore_patterns(&text);
         if patterns.len() > PATTERNS_MAX {
             return Err(Error::Input(format!(".dockerignore has more than {PATTERNS_MAX} patterns")));
