@@ -42,7 +42,7 @@ fn decide(principal: &Principal, operation: &str) -> Result<Rule, Status> {
         return Ok(rule);
     }
     Err(Status::permission_denied(format!(
-        "permission denied: {operation} requires the {} role, and {} has the {} role",
+        "permission denied: this action requires the {} role, and {} has the {} role",
         rule.role, principal.name, principal.role
     )))
 }
