@@ -58,13 +58,3 @@ fn namespace_of(path: &str) -> Option<CloneFlags> {
         _ => None,
     }
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn interface_name_may_contain_a_dot() {
-        for name in ["net.ipv4.conf.eth0/7.forwarding", "net/ipv4/conf/eth0.7/forwarding"] {
-            assert_eq!(model::sysctl::path(name), "net/ipv4/conf/eth0.7/forwarding");
-        }
-    }
-}

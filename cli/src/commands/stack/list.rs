@@ -81,7 +81,7 @@ fn row(stack: &StackSummary, services: usize, format: &Format) -> Value {
     });
     add_source(&mut row, stack.source.as_ref());
 
-    // The JSON of a stack that has no commit and is no preview is Docker's. A template may name any field.
+    // A stack without a commit or a preview has Docker's JSON. A template may name any field.
     if let Some(fields) = row.as_object_mut().filter(|_| *format == Format::Json) {
         let is_plain = stack.source.is_none() && stack.preview.is_none();
         fields.retain(|name, _| !is_plain || name == "Name" || name == "Services");

@@ -8,3 +8,13 @@ pub fn path(name: &str) -> String {
     }
     name.split('.').map(|part| part.replace('/', ".")).collect::<Vec<_>>().join("/")
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn interface_name_may_contain_a_dot() {
+        for name in ["net.ipv4.conf.eth0/7.forwarding", "net/ipv4/conf/eth0.7/forwarding"] {
+            assert_eq!(super::path(name), "net/ipv4/conf/eth0.7/forwarding");
+        }
+    }
+}
