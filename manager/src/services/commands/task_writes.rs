@@ -22,12 +22,25 @@ pub(super) fn track_storage(draft: &mut Draft, task: &Task) {
         _ => known,
     };
 
+    // The clock of another node cannot be compared with that time.
+    let next = next.map(|start| {
+        let is_comparable = start.stable_until.is_set() && !has_moved(&draft.state, service, task);
+        StorageStart { stable_until: if is_comparable { start.stable_until } else { Timestamp::NEVER }, ..start }
+    });
+
     if next != known {
         draft.amend_service(task.service, |service| {
             service.started_on.remove(&slot);
             service.started_on.extend(next.map(|start| (slot, start)));
         });
     }
+}
+
+/// Returns whether the slot of `task` has had a task of a new revision on another node.
+fn has_moved(state: &State, service: &Service, task: &Task) -> bool {
+    let slot = state.tasks_in_slot(service.id, task.slot_key());
+    let mut nodes = slot.filter(|other| other.spec_version > service.stable_version()).filter_map(|other| other.node);
+    task.node.is_some_and(|own| nodes.any(|node| node != own))
 }
 
 pub(crate) fn request_storage_check(draft: &mut Draft, id: TaskId, since: Timestamp) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, FailureAction, Health, NodeState, ReleaseStatus, StorageCheck, Task, TaskState};
+use model::{ContainerPhase, FailureAction, Health, NodeState, ReleaseStatus, StorageCheck, Task, TaskId, TaskState};
 
 use super::failed_releases::{app, crash, image, newest, released, start, with_action};
 use crate::services::reconcile::tests::revisions::{wait_briefly, with_volume};
@@ -104,6 +104,23 @@ fn writer_that_works_stays_when_another_service_fails() {
 
     assert_result(&world, ReleaseStatus::RolledBack, "v2");
     assert_eq!(world.live("db"), [writer]);
+}
+
+#[test]
+fn time_of_one_node_is_not_used_on_another() {
+    let (mut world, writer) = upgrading(FailureAction::Auto);
+    let db = world.state.services.get_mut(&writer.service).unwrap();
+    db.started_on.get_mut(&writer.slot_key()).unwrap().stable_until = world.now;
+    let stable_until = |world: &TestCluster| world.service("db").started_on[&writer.slot_key()].stable_until;
+
+    world.run(&writer, Health::Starting);
+    assert!(stable_until(&world).is_set());
+
+    let other = world.state.nodes.keys().copied().find(|node| Some(*node) != writer.node);
+    let moved = Task { id: TaskId::from_random(7), node: other, ..writer.clone() };
+    world.state.put_task(moved.clone());
+    world.run(&moved, Health::Starting);
+    assert!(!stable_until(&world).is_set());
 }
 
 #[test]
