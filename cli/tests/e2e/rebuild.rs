@@ -60,6 +60,11 @@ fn destroyed_cluster_is_rebuilt_from_a_copy_of_its_target() {
     wait_for_log(&cluster, 2, "tiger");
     cluster.wait_for("the policy applies", || ok(old, "backup ls").contains("shop_data"));
 
+    ok(old, &format!("import --message unused {} registry.orca/base:1", busybox(dir.path()).display()));
+    ok(old, "push registry.orca/base:1");
+    let base = "image inspect --format {{.Id}} registry.orca/base:1";
+    let base_id = ok(old, base);
+
     // In this order, the saved state does not know the volume's backup.
     ok(old, "backup create --cluster");
     ok(old, "backup verify --copy cluster");
@@ -77,6 +82,7 @@ fn destroyed_cluster_is_rebuilt_from_a_copy_of_its_target() {
     let report = ok(new, &rebuild);
     assert!(report.contains("Node host2 has no replacement"), "{report}");
     assert!(report.contains("Autolock is off"), "{report}");
+    assert_eq!(ok(new, base), base_id, "an image that no service uses");
 
     // The managers finish without the client, even after a crash.
     let token = ok(new, "swarm join-token -q worker");

@@ -1,4 +1,4 @@
-//! Finds the images of services on the nodes. The leader checks all content against its digest.
+//! Finds the images to back up on the nodes. The leader checks all content against its digest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,12 +7,15 @@ use api::backup::SavedImage;
 use api::client::Transport;
 use api::image::images_client::ImagesClient;
 use api::image::{DescribeImageRequest, ReadBlobRequest};
+use api::node::ListImagesRequest;
+use api::node::node_client::NodeClient;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use model::confinement::CONFINED_LABEL;
 use model::{NodeId, NodeState, ServiceSpec};
 use oci::manifest::{References, parse_json};
+use oci::reference::CLUSTER_DOMAIN;
 use oci::{Digest, Hasher};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -62,6 +65,16 @@ pub fn references(state: &State) -> BTreeMap<String, Option<String>> {
         references.extend(spec.images().map(|image| (image.to_owned(), spec.labels.get(CONFINED_LABEL).cloned())));
     }
     references
+}
+
+/// Returns the tags in the cluster's registry, which every manager has.
+pub async fn registry_tags(runner: &Runner) -> Result<Vec<String>, Status> {
+    let transport = nodes::transport(runner, runner.store.node());
+    let mut client = NodeClient::new(transport).max_decoding_message_size(nodes::MESSAGE_MAX);
+    let images = nodes::reply(client.list_images(ListImagesRequest::default())).await?.into_inner().images;
+
+    let tags = images.into_iter().flat_map(|image| image.references);
+    Ok(tags.filter(|tag| tag.split_once('/').is_some_and(|(domain, _)| domain == CLUSTER_DOMAIN)).collect())
 }
 
 /// Returns the size of each config and layer of `image`.

@@ -120,12 +120,16 @@ impl Upload {
     /// Writes the snapshot. An image that cannot be read is left out and reported, so that no node blocks the backup.
     async fn run(&self, runner: &Runner, state: &State) -> Result<(Saved, Option<String>), Status> {
         let networks = local_networks(runner, state).await?;
+        let mut references =
+            BTreeMap::from_iter(images::registry_tags(runner).await?.into_iter().map(|tag| (tag, None)));
+        references.extend(images::references(state));
+
         let previous = self.previous_images().await.unwrap_or_default();
         let mut search = Search { runner, state, previous, failed: BTreeMap::new(), silent: BTreeSet::new() };
 
         loop {
             let culprit = Culprit::default();
-            let (images, mut streams) = image_streams(&mut search, &culprit).await;
+            let (images, mut streams) = image_streams(&mut search, references.clone(), &culprit).await;
             let omission = omission(&search, &images);
 
             let contents = ClusterContents { images, networks: networks.clone() };
@@ -172,10 +176,14 @@ fn in_memory(name: &str, data: Bytes) -> NamedStream {
 }
 
 /// Returns the images, and a stream for each blob. The blobs of the previous backup are not downloaded again.
-async fn image_streams(search: &mut Search<'_>, culprit: &Culprit) -> (BTreeMap<String, SavedImage>, Vec<NamedStream>) {
+async fn image_streams(
+    search: &mut Search<'_>,
+    references: BTreeMap<String, Option<String>>,
+    culprit: &Culprit,
+) -> (BTreeMap<String, SavedImage>, Vec<NamedStream>) {
     let mut found = BTreeMap::new();
     let mut streams = BTreeMap::new();
-    for (reference, confined_stack) in images::references(search.state) {
+    for (reference, confined_stack) in references {
         let (image, node) = search.find(&reference, confined_stack).await;
         for (digest, size) in blobs_of(&image) {
             let origin = (reference.clone(), node);
