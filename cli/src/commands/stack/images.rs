@@ -133,11 +133,16 @@ impl Resolver<'_> {
         let mut pinned = Vec::new();
         for service in project.services().filter(|service| service.node.get("build").is_some()) {
             let names = ImageNames::of(project, service);
-            let latest = names.latest(&reporter::session(self.client), self.before).await?.to_owned();
+            let latest = names.latest(&reporter::session(self.client), self.before).await?;
             let (at, path) = project.locate(service.name, &["build"], "");
             let advice = format!("{at}{path}: add --build to build the image {}", names.own);
 
             let is_deployer = !client::is_admin(self.client).await;
+            let is_deployers_tag = names.of_deployer().as_ref() == Some(&latest);
+            if is_deployers_tag && !is_deployer {
+                return Err(Error::Precondition(format!("{advice}: a deployer made the latest build")));
+            }
+
             let mut users: Vec<_> = left.extract_if(.., |spec| names.contains(&spec.container.image)).collect();
             let is_rebuilt = self.is_rebuilt(&names, &latest).await?;
             let mut unpinned = Vec::new();
@@ -158,6 +163,13 @@ impl Resolver<'_> {
                 let Error::Daemon { message, missing: true, .. } = &error else { return error };
                 Error::Precondition(format!("{advice}\n{message}"))
             })?;
+
+            // The same image under another name would replace the tasks.
+            for spec in users.iter_mut().filter(|_| is_deployers_tag) {
+                if let Some(digest) = spec.container.image.strip_prefix(&latest).filter(|rest| rest.starts_with('@')) {
+                    spec.container.image = format!("{}:latest{digest}", names.own);
+                }
+            }
             pinned.append(&mut users);
             mounted.push((names, latest));
         }

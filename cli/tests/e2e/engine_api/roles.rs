@@ -271,7 +271,7 @@ fn build_that_may_not_move_its_tag_makes_no_release() {
     let node = start_manager();
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
     let file =
-        node.file("built.yaml", "services: {api: &a {build: ., command: sleep 9999, stop_grace_period: 0s}, web: *a}");
+        node.file("built.yaml", "services: {api: &a {build: ., image: shop_api, command: sleep 9999, stop_grace_period: 0s}, web: {<<: *a, image: shop_web}}");
     node.file("Dockerfile", "FROM busybox\nCOPY built.yaml /\n");
     node.ok(&words("tag busybox shop_api"));
     node.ok(&words("tag busybox shop_web"));
@@ -284,6 +284,39 @@ fn build_that_may_not_move_its_tag_makes_no_release() {
 
     node.ok(&words("rmi shop_api shop_web"));
     run(deploy()).unwrap();
+}
+
+#[test]
+fn admin_and_deployer_take_turns_to_build_a_stack() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let file = node.file("built.yaml", "services: {web: {build: ., command: sleep 9999, stop_grace_period: 0s}}");
+    let version = |number: u8| node.file("Dockerfile", &format!("FROM busybox\nENV VERSION={number}\n"));
+    let deploy = ["stack", "deploy", "--detach", "-c", file.to_str().unwrap(), "shop"];
+    let build = [deploy.as_slice(), &["--build"]].concat();
+    let as_ci = |args: &[&str]| run(as_user(node.host_command(orca_binary()), &ci, args)).unwrap();
+    let image = || node.ok(&words("service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_web"));
+    let tagged = || node.ok(&words("image inspect --format {{.Id}} shop_web"));
+
+    version(1);
+    node.ok(&build);
+    let (first, admins_tag) = (image(), tagged());
+
+    version(2);
+    as_ci(&build);
+    let second = image();
+    assert_ne!(second, first);
+    assert_eq!(tagged(), admins_tag);
+
+    // Without a build, neither gets the admin's older image.
+    as_ci(&deploy);
+    assert_eq!(image(), second);
+    assert_fails(node.orca_command(&deploy), "a deployer made the latest build");
+
+    version(3);
+    node.ok(&build);
+    assert_ne!(tagged(), admins_tag);
+    node.ok(&deploy);
 }
 
 #[test]

@@ -22,6 +22,9 @@ use crate::session::Session;
 /// The architectures that Orca runs on. A worker can report any other.
 const ARCHITECTURES: [&str; 2] = ["amd64", "arm64"];
 
+/// The tag of a deployer's build under a default name whose `latest` an admin wrote.
+const DEPLOYER_TAG: &str = "deployer";
+
 /// Returns whether two texts name the same image, such as `web` and `web:latest`.
 pub fn is_same_image(one: &str, other: &str) -> bool {
     let parse = |text: &str| text.parse::<Reference>().ok().map(Reference::with_default_tag);
@@ -53,6 +56,12 @@ impl ImageNames {
         self.all().any(|name| is_same_image(name, image))
     }
 
+    /// Returns the tag that a deployer moves if it may not move the default one. A name from the file has none.
+    pub fn of_deployer(&self) -> Option<String> {
+        let own = self.own.parse::<Reference>().ok().filter(|_| self.compose.is_some())?;
+        Some(format!("{}:{DEPLOYER_TAG}", own.familiar_name()))
+    }
+
     fn all(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.own).chain(&self.compose)
     }
@@ -63,14 +72,24 @@ impl ImageNames {
 
     /// Returns the name that was tagged last on the connected manager. If it has neither, `deployed` decides, because
     /// services without digests use the tags of their nodes.
-    pub async fn latest(&self, session: &Session, deployed: &[ServiceSpec]) -> Result<&str> {
-        let Some(compose) = &self.compose else { return Ok(&self.own) };
-        let own_time = find_image(session.connection(), &self.own).await?.map(|image| image.tagged_at);
-        let compose_time = find_image(session.connection(), compose).await?.map(|image| image.tagged_at);
+    pub async fn latest(&self, session: &Session, deployed: &[ServiceSpec]) -> Result<String> {
+        let Some((compose, of_deployer)) = self.compose.as_ref().zip(self.of_deployer()) else {
+            return Ok(self.own.clone());
+        };
+
+        let (own, of_compose, deployers) = tokio::try_join!(
+            find_image(session.connection(), &self.own),
+            find_image(session.connection(), compose),
+            find_image(session.connection(), &of_deployer),
+        )?;
+        let [own_time, compose_time, deployer_time] = [own, of_compose, deployers].map(|it| Some(it?.tagged_at));
+        if deployer_time.is_some() && deployer_time >= own_time.max(compose_time) {
+            return Ok(of_deployer);
+        }
 
         let is_deployed = deployed.iter().flat_map(ServiceSpec::images).any(|image| is_same_image(image, compose));
         let prefers_compose = compose_time > own_time || (own_time.is_none() && is_deployed);
-        Ok(if prefers_compose { compose.as_str() } else { self.own.as_str() })
+        Ok(if prefers_compose { compose } else { &self.own }.clone())
     }
 
     /// Makes the mounts of this image in `spec` use `reference`.
@@ -120,6 +139,8 @@ pub struct Target {
     pub platforms: BTreeMap<Platform, Option<NodeId>>,
     pub names: ImageNames,
     name: Reference,
+    /// The tag that moves after the release.
+    tag: String,
     /// The digests of the deployed images that may be kept, in order of preference.
     deployed: Vec<String>,
 }
@@ -198,7 +219,16 @@ fn distinct_images(builds: Vec<(String, BuildConfig)>) -> Result<Vec<Target>> {
             }
             None => {
                 let names = ImageNames { own: config.image.clone(), compose: None };
-                targets.push(Target { service, config, names, name, platforms: BTreeMap::new(), deployed: Vec::new() });
+                let tag = config.image.clone();
+                targets.push(Target {
+                    service,
+                    config,
+                    names,
+                    name,
+                    tag,
+                    platforms: BTreeMap::new(),
+                    deployed: Vec::new(),
+                });
             }
         }
     }
@@ -284,10 +314,24 @@ impl BuiltImages {
 
     /// Stores the results of the builds of `target` on all managers. Returns whether that image is already deployed.
     /// A denial is left to [`Self::check_permitted`].
-    pub async fn add(&mut self, session: &Session, target: Target, digests: Vec<String>) -> Result<bool> {
+    pub async fn add(&mut self, session: &Session, mut target: Target, digests: Vec<String>) -> Result<bool> {
         let name = &target.config.image;
-        let request = DistributeRequest { name: name.clone(), digests, tag: false };
-        let image = match distribute(session.connection(), request).await {
+        let store = |name: &str| {
+            distribute(
+                session.connection(),
+                DistributeRequest { name: name.into(), digests: digests.clone(), tag: false },
+            )
+        };
+
+        let mut stored = store(name).await;
+        if let Some(tag) = target.names.of_deployer()
+            && stored.as_ref().is_err_and(|status| status.code() == tonic::Code::PermissionDenied)
+        {
+            stored = store(&tag).await;
+            target.tag = tag;
+        }
+
+        let image = match stored {
             Ok(image) => image,
             Err(status) => {
                 let reason = api::client::status_message(&status);
@@ -342,7 +386,7 @@ impl BuiltImages {
     pub async fn tag(&self, session: &Session) -> Result<()> {
         let mut failures = Vec::new();
         for (target, image) in &self.images {
-            for name in std::iter::once(&target.config.image).chain(&target.config.tags) {
+            for name in std::iter::once(&target.tag).chain(&target.config.tags) {
                 let request = DistributeRequest { name: name.clone(), digests: vec![image.digest.clone()], tag: true };
                 if let Err(status) = distribute(session.connection(), request).await {
                     failures.push(format!("cannot move the tag {name}: {}", api::client::status_message(&status)));
