@@ -237,6 +237,8 @@ services:
     host.ok(&["service", "update", "--member", "proxy", "--env-add", "WHO=proxy", "shop_web"]);
     assert_eq!(host.ok(&["exec", "shop_web.1.proxy", "sh", "-c", "echo $WHO"]), "proxy\n");
     assert_eq!(host.ok(&["exec", "shop_web.1", "sh", "-c", "echo $WHO"]), "\n");
+    let refusal = String::from_utf8(host.orca(&["restart", "shop_web.1"]).stderr).unwrap();
+    assert!(refusal.contains("`orca service update --force shop_web`"), "{refusal}");
 }
 
 #[test]

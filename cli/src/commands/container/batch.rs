@@ -4,7 +4,7 @@ use api::node::Container;
 use clap::Args;
 use futures::stream::{self, Stream, StreamExt};
 
-use crate::client::{Client, DaemonTarget};
+use crate::client::{Client, DaemonTarget, locate};
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -42,10 +42,26 @@ where
     let action = &action;
     let results = stream::iter(names).map(|name| async move {
         let mut client = client.clone();
-        let container = inspect(&mut client, name).await?;
+        let container = match inspect(&mut client, name).await {
+            Err(error @ Error::Daemon { missing: true, .. }) => {
+                return Err(as_task(&client, name).await.unwrap_or(error));
+            }
+            found => found?,
+        };
         action(&mut client, container).await
     });
     report_results(Some(verb), stream::iter(names).zip(results.buffered(concurrency))).await
+}
+
+/// Returns the error for a name that is not a container of this node, if `exec` and `logs` would find a task by it.
+async fn as_task(client: &Client, name: &str) -> Option<Error> {
+    let (mut client, container) = locate::find(client, name).await.ok()?;
+    let service = inspect(&mut client, &container).await.ok()?.task?.service;
+    let service = client::services::fetch(&mut client, &service).await.ok()?.spec.name;
+    Some(Error::Precondition(format!(
+        "it is a task of the service {service}. Restart the service with `orca service update --force {service}`, or \
+         stop it with `orca service scale {service}=0`"
+    )))
 }
 
 /// Prints the container name for each success and an error message for each failure. Returns exit code 1 if any

@@ -35,7 +35,7 @@ impl fmt::Display for Step {
             Self::MoveVolume(name) => write!(f, "Move volume {name}, and restart the tasks that use it"),
             Self::PromoteStandby(name) => write!(f, "Replace volume {name} with its standby copy"),
             Self::Drain => f.write_str("Move its tasks to other nodes"),
-            Self::Demote => f.write_str("Demote it"),
+            Self::Demote => f.write_str("Demote the retiring node"),
             Self::Leave => f.write_str("Make it leave the cluster"),
             Self::Remove => f.write_str("Remove it from the node list"),
         }
