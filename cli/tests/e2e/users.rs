@@ -270,6 +270,6 @@ fn deployer_cannot_change_a_project_with_the_name_of_its_stack() {
         assert!(!text.contains("shop-db") && !text.contains("running"), "{text}");
     }
 
-    assert_fails(as_user(node.host_command(orca_binary()), &ci, &["down", "-p", "shop"]), "RemoveStack requires");
+    assert_fails(as_user(node.host_command(orca_binary()), &ci, &["down", "-p", "shop"]), "requires the deployer role");
     node.ok(&["exec", "shop-db-1", "true"]);
 }

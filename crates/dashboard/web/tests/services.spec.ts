@@ -188,6 +188,8 @@ test("previews are listed under their parent", async ({ page, cluster, unique })
   const web = `{image: "${IMAGE}", x-orca-routes: [{host: ${stack}.test, target: 8000, tls: off}], deploy: {replicas: 0}}`;
   const file = `{x-orca-preview: {domain: preview.test}, services: {web: ${web}}}`;
   await cluster.deploy(stack, file);
+  // Without `--detach`, this waits for the release from which previews get their settings.
+  await cluster.host(1).orcaWithInput(file, "stack", "deploy", "-c", "-", stack);
   await cluster.deploy(`${stack}--preview-pr-7`, file);
 
   for (const path of ["/stacks", `/stacks/${stack}`]) {
