@@ -9,6 +9,7 @@ use model::proxy::{CanaryStats, RequestCounts};
 use model::{
     AttachmentSpec, CanaryConfig, CanaryPhase, NetworkMode, NetworkSpec, Promotion, RestartCondition, RouteSpec,
     RouteTls, Service, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
+    UpdateState,
 };
 use testkit::Random;
 
@@ -60,17 +61,29 @@ fn create(world: &mut World) {
 
 /// Deploys and promotes a new version, which must work whatever the earlier releases have left behind.
 fn release_good_version(world: &mut World) -> Result<(), String> {
-    let current = |world: &World| world.state().service_named(NAME).cloned().ok_or("the service was not created");
-    let Service { id: service, meta, .. } = current(world)?;
-    let spec = Box::new(version("image:last", Behaviour::Serves, &mut world.random));
-    world.commit(Author::User, vec![Command::UpdateService { service, spec, expected_version: meta.version }]);
-    converge(world, divergence)?;
-    let waiting = current(world)?;
+    let mut waiting = deploy_good_version(world, "image:next")?;
+    // A canary is skipped if no stable task is ready. The version that has replaced them all is.
+    if waiting.update.as_ref().is_some_and(|update| update.state == UpdateState::Completed) {
+        waiting = deploy_good_version(world, "image:last")?;
+    }
+
     if !awaits_user(&waiting) {
         return Err(format!("a good version cannot be promoted: {:?}", waiting.update));
     }
-    world.commit(Author::User, vec![Command::PromoteService { service, expected_version: waiting.meta.version }]);
+    let promote = Command::PromoteService { service: waiting.id, expected_version: waiting.meta.version };
+    world.commit(Author::User, vec![promote]);
     Ok(())
+}
+
+/// Returns the service once its release of `image` has ended or waits for a user.
+fn deploy_good_version(world: &mut World, image: &str) -> Result<Service, String> {
+    let current = |world: &World| world.state().service_named(NAME).cloned().ok_or("the service was not created");
+    let Service { id: service, meta, .. } = current(world)?;
+    let spec = Box::new(version(image, Behaviour::Serves, &mut world.random));
+    world.commit(Author::User, vec![Command::UpdateService { service, spec, expected_version: meta.version }]);
+
+    converge(world, divergence)?;
+    Ok(current(world)?)
 }
 
 fn version(image: &str, behaviour: Behaviour, random: &mut Random) -> ServiceSpec {

@@ -150,6 +150,9 @@ impl World {
     /// Checks a service whose new tasks cannot run. Unless a volume or a singleton prevents it, the stable revision
     /// must still fill every slot that the target has not taken.
     fn serving_divergence(&self, service: &Service) -> Option<String> {
+        // An update waits without a deadline while there is no node.
+        self.state().nodes.values().next()?;
+
         let serving = service.as_stable().filter(|it| it.spec.mounts().next().is_none() && !it.spec.singleton)?;
         let fills_slot = |task: &Task| {
             if task.spec_version == serving.spec_version {

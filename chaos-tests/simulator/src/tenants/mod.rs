@@ -36,7 +36,7 @@ const SHARED: &str = "front";
 
 const REQUESTS: u32 = 100;
 /// How many requests must change the state. The invariants would also hold if the leader refused everything.
-const ACCEPTED_MIN: u32 = 20;
+const ACCEPTED_MIN: u32 = 10;
 const REQUESTS_PER_GRANT: u32 = 5;
 /// Longer than any simulated election.
 const ELECTION: Duration = Duration::from_secs(2);

@@ -121,6 +121,7 @@ impl World {
                 agent.move_files.handovers.remove(name);
                 agent.volume_ids.remove(name);
                 agent.volume_writes.remove(name);
+                agent.move_files.released.remove(name);
             }
         }
         MoveOutcome::Done

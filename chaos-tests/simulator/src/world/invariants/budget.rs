@@ -35,8 +35,9 @@ impl Invariant for Budget {
         let stopped = changed.filter(|id| author == Author::Leader && is_live(before, id) && !is_live(state, id));
         let stopped = Vec::from_iter(stopped.copied());
 
-        // The entry that ends a release also starts the removal of the services that it prunes.
-        let stays = |task: &Task| state.services.get(&task.service).is_some_and(|service| !service.removing);
+        // The entry that ends a release also removes the services that it prunes, or the slots that it rolls back.
+        let stays =
+            |task: &Task| state.services.get(&task.service).is_some_and(|it| !it.removing && it.has_slot(task.slot));
         let tasks = stopped.iter().filter_map(|id| base_state.tasks.get(id));
         let mut serving = tasks.filter(|task| serves(base_state, task) && stays(task));
         serving.try_for_each(|task| self.check_stop(base_state, task, &stopped, world.now()))

@@ -60,11 +60,14 @@ impl Invariant for NoSpuriousRestart {
     }
 }
 
-/// Returns whether `entry` rolls back the failed release of the service's stack.
+/// Returns whether `entry` rolls back the service, or the failed release of its stack.
 fn is_rolled_back(entry: &Entry, service: &Service) -> bool {
-    entry.commands.iter().any(|command| {
-        let Command::SettleRelease { stack, verdict: Verdict::RollBack { .. }, .. } = command else { return false };
-        service.spec.owning_stack() == Some(stack.as_str())
+    entry.commands.iter().any(|command| match command {
+        Command::SettleRelease { stack, verdict: Verdict::RollBack { .. }, .. } => {
+            service.spec.owning_stack() == Some(stack.as_str())
+        }
+        Command::RollbackService { service: id, failed: Some(_), .. } => *id == service.id,
+        _ => false,
     })
 }
 

@@ -1,6 +1,8 @@
 //! A paused update does not keep its old tasks on a drained node.
+//!
+//! A drain lets a job finish, and restored managers plan nothing until the nodes have reported.
 
-use model::{Availability, Task, TaskState};
+use model::{Availability, Service, Task, TaskState};
 
 use super::{Invariant, Observation};
 use crate::world::World;
@@ -11,9 +13,14 @@ pub struct PausedDrain;
 impl Invariant for PausedDrain {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
         let (Observation::LeaderIdle, state) = (observation, world.state()) else { return Ok(()) };
+        if state.awaits_task_reports() {
+            return Ok(());
+        }
+
         let drained = state.nodes.values().filter(|node| node.spec.availability == Availability::Drain);
         for task in drained.flat_map(|node| state.tasks_on(node.id)) {
-            let Some(service) = state.services.get(&task.service).filter(|it| !it.removing) else { continue };
+            let is_updated = |service: &&Service| !service.removing && !service.spec.mode.is_job();
+            let Some(service) = state.services.get(&task.service).filter(is_updated) else { continue };
             let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
             let stays = task.is_live() && task.status.state == TaskState::Running;
             // A task may stay while it waits for its replacement or for the availability budget.

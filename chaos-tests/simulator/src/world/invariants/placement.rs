@@ -1,7 +1,7 @@
 //! No task is assigned to a node that was ineligible according to the state that the leader saw.
 
 use manager::state::State;
-use model::{Availability, Node, NodeState, Task};
+use model::{Availability, Node, NodeState, Service, Task};
 
 use super::{Invariant, Observation, ports, reservations, volumes};
 use crate::event::short_id;
@@ -14,7 +14,10 @@ impl Invariant for Placement {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Entry { base_state, .. } = observation else { return Ok(()) };
         for (task, node) in observation.assigned_tasks(world) {
-            if let Some(reason) = ineligibility(base_state, node, task) {
+            // A rollback creates a revision and assigns its tasks in one entry.
+            let known = base_state.services.get(&task.service).filter(|it| it.spec_version >= task.spec_version);
+            let service = known.or(world.state().services.get(&task.service));
+            if let Some(reason) = ineligibility_as(base_state, service, node, task) {
                 return Err(format!(
                     "task {} ({}) was assigned to a node that is {reason}",
                     short_id(&task.id),
@@ -36,7 +39,12 @@ pub fn fits(state: &State, node: &Node, task: &Task) -> bool {
 
 /// Returns why `task` must not be placed on `node`, or `None` if the node is eligible.
 pub fn ineligibility(state: &State, node: &Node, task: &Task) -> Option<String> {
-    let has_standby = state.services.get(&task.service).is_some_and(|service| {
+    ineligibility_as(state, state.services.get(&task.service), node, task)
+}
+
+/// Like [`ineligibility`], with the placement rules of `service`.
+fn ineligibility_as(state: &State, service: Option<&Service>, node: &Node, task: &Task) -> Option<String> {
+    let has_standby = service.is_some_and(|service| {
         state.standbys.values().any(|it| it.source == node.id && it.services.contains(&service.spec.name))
     });
     let awaits_move = has_standby && node.spec.availability == Availability::Drain;
@@ -47,7 +55,7 @@ pub fn ineligibility(state: &State, node: &Node, task: &Task) -> Option<String> 
         return Some("shutting down".into());
     }
 
-    let service = state.services.get(&task.service)?;
+    let service = service?;
     let placement = service.placement_for(task.spec_version);
     if placement.node.is_some_and(|pinned| pinned != node.id) || task.pinned_node.is_some_and(|bound| bound != node.id)
     {

@@ -1,4 +1,6 @@
 //! A task never starts on a different copy of a volume, or on an empty one, than its slot last wrote.
+//!
+//! Users may delete a volume that no service mounts. A service that mounts it again then gets a new one.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +31,14 @@ impl Data {
         let mut failed = state.moves.iter().filter(|it| it.phase == MovePhase::Failed);
         id == self.current || id == self.started && failed.any(|it| it.volumes.get(name) == Some(&Some(self.current)))
     }
+
+    /// Returns whether no node has this data, and no service mounts the volume.
+    fn is_discarded(self, name: &str, world: &World) -> bool {
+        let copies = world.nodes.iter().flat_map(|node| [&node.volume_ids, &node.move_files.released]);
+        let mut ids = copies.filter_map(|ids| ids.get(name));
+        world.state().volumes.named(name).any(|volume| volume.released_id.is_some())
+            && !ids.any(|id| *id == self.started || id.supersedes(self.started))
+    }
 }
 
 impl Invariant for Volumes {
@@ -45,6 +55,10 @@ impl Invariant for Volumes {
                     data.current = id;
                 }
             }
+        }
+
+        if let Observation::Entry { .. } = observation {
+            self.written.retain(|(.., name), data| !data.is_discarded(name, world));
         }
 
         let Observation::Started { node, container } = observation else { return Ok(()) };
