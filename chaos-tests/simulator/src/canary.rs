@@ -62,7 +62,7 @@ fn create(world: &mut World) {
 /// Deploys and promotes a new version, which must work whatever the earlier releases have left behind.
 fn release_good_version(world: &mut World) -> Result<(), String> {
     let mut waiting = deploy_good_version(world, "image:next")?;
-    // A canary is skipped if no stable task is ready. The version that has replaced them all is.
+    // A canary is skipped if no stable task is ready. The next release then has ready ones.
     if waiting.update.as_ref().is_some_and(|update| update.state == UpdateState::Completed) {
         waiting = deploy_good_version(world, "image:last")?;
     }

@@ -22,7 +22,7 @@ pub(super) fn track_storage(draft: &mut Draft, task: &Task) {
         _ => known,
     };
 
-    // The clock of another node cannot be compared with that time.
+    // `stable_until` is a time on one node's clock, so it is unknown after a move.
     let next = next.map(|start| {
         let is_comparable = start.stable_until.is_set() && !has_moved(&draft.state, service, task);
         StorageStart { stable_until: if is_comparable { start.stable_until } else { Timestamp::NEVER }, ..start }
