@@ -203,10 +203,12 @@ impl<'a> Planner<'a> {
         let mut items = Vec::new();
         let mut since = Timestamp(i64::MAX);
         for source in set {
-            let Some(repository) = self.repository_of(&source, ids) else { continue };
             let schedule = source.policy.to_schedule();
             let timetable = schedule.validate().and_then(|()| schedule.timetable()).ok();
-            self.follow(repository, &source, due_at(repository, timetable.as_ref(), self.now));
+            let Some(repository) = self.repository_of(&source, timetable.as_ref(), ids) else { continue };
+            if let Some(next) = follow(repository, &source, timetable.as_ref(), self.now) {
+                self.put(next);
+            }
 
             since = since.min(self.next_attempt(repository, timetable.as_ref()));
             let kind = if repository.due_at <= self.now { BackupKind::Scheduled } else { BackupKind::Companion };
@@ -216,13 +218,19 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the repository of `source`, or plans its creation.
-    fn repository_of(&mut self, source: &Source, ids: &mut IdSource) -> Option<&'a BackupRepository> {
+    fn repository_of(
+        &mut self,
+        source: &Source,
+        timetable: Option<&Timetable>,
+        ids: &mut IdSource,
+    ) -> Option<&'a BackupRepository> {
         let named = self.by_volume.get(source.volume.as_str()).into_iter().flatten().copied();
         let found = named.filter(|it| source.matches(it)).find(|it| !self.covered.contains(&it.id));
         if let Some(found) = found {
             self.covered.insert(found.id);
         } else if self.plan.changes.len() < CHANGES_MAX && !self.draft.all().any(|it| source.matches(it)) {
             let new = records::new_repository(self.state, source, RepositoryId::from_random(ids.next_id()));
+            let new = follow(&new, source, timetable, self.now).unwrap_or(new);
             match records::check_new_repository(&self.draft, &new) {
                 Ok(()) => {
                     self.draft.repositories.insert(new.id, Arc::new(new.clone()));
@@ -232,16 +240,6 @@ impl<'a> Planner<'a> {
             }
         }
         found
-    }
-
-    /// Copies what readers of the status need to know about `source` to its record.
-    fn follow(&mut self, repository: &BackupRepository, source: &Source, due_at: Timestamp) {
-        let services = BTreeSet::from_iter(source.members.iter().map(|user| user.service.clone()));
-        let has_moved = repository.node != source.node || repository.hostname != source.hostname;
-        if has_moved || repository.services != services || repository.due_at != due_at {
-            let hostname = source.hostname.clone();
-            self.put(BackupRepository { node: source.node, hostname, services, due_at, ..repository.clone() });
-        }
     }
 
     fn next_attempt(&self, repository: &BackupRepository, timetable: Option<&Timetable>) -> Timestamp {
@@ -360,6 +358,23 @@ pub(super) fn retry_at(failure: &BackupFailure, first: Duration, longest: Durati
 /// Returns `at`, or the present if `at` is more than `longest` away, because the clock has been set back.
 fn within(at: Timestamp, longest: Duration, now: Timestamp) -> Timestamp {
     if at.since(now) > longest + SKEW { now } else { at }
+}
+
+/// Copies what readers of the status need to know about `source` to its record. Returns `None` if that is current.
+fn follow(
+    repository: &BackupRepository,
+    source: &Source,
+    timetable: Option<&Timetable>,
+    now: Timestamp,
+) -> Option<BackupRepository> {
+    let due_at = due_at(repository, timetable, now);
+    let services = BTreeSet::from_iter(source.members.iter().map(|user| user.service.clone()));
+    let has_moved = repository.node != source.node || repository.hostname != source.hostname;
+
+    (has_moved || repository.services != services || repository.due_at != due_at).then(|| {
+        let hostname = source.hostname.clone();
+        BackupRepository { node: source.node, hostname, services, due_at, ..repository.clone() }
+    })
 }
 
 /// Returns the first occurrence after the last good backup, so that missed ones are caught up once.

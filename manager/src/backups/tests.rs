@@ -147,6 +147,19 @@ fn missed_backups_of_a_stopped_service_are_caught_up_once() {
 }
 
 #[test]
+fn new_repository_is_recorded_with_its_schedule() {
+    let mut world = deployed(database(&["data"]));
+    world.state.backups.repositories.clear();
+
+    let now = world.now;
+    let changes = plan(&world.state, Activity::default(), now, &mut world.ids).changes;
+    commit(&mut world, changes);
+
+    assert_eq!(first(&world).due_at, now.plus(FIRST_DELAY));
+    assert_eq!(first(&world).services.len(), 1);
+}
+
+#[test]
 fn each_copy_has_a_repository_and_few_run_at_once() {
     for (mode, name, copies) in
         [(replicas(3), "data", 3), (replicas(9), "data-{{.Task.Slot}}", 9), (ServiceMode::Global, "data", 3)]
