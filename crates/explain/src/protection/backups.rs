@@ -48,10 +48,10 @@ pub fn backup_status(repository: &BackupRepository, backup: &Backup) -> &'static
         "replaced"
     } else if is_empty(repository, backup) {
         "empty"
-    } else if doubt.is_some_and(|failure| backup.at <= failure.at) {
-        "unverified"
     } else if backup.kind == BackupKind::BeforeRestore {
         "before restore"
+    } else if doubt.is_some_and(|failure| backup.at <= failure.at) {
+        "unverified"
     } else {
         "ok"
     }

@@ -194,6 +194,18 @@ fn failover_is_reported_for_a_day_with_its_loss() {
 }
 
 #[test]
+fn failed_restore_does_not_hide_the_backup_that_preceded_it() {
+    let mut repository = record(1, None);
+    let at = repository.backups[0].at.plus(Duration::from_secs(1));
+    let operation = BackupOperation::Restore;
+    repository.failures.push(BackupFailure { operation, at, count: 1, error: "exit 1".into() });
+    assert_eq!(backup_status(&repository, &repository.backups[0]), "unverified");
+
+    repository.backups[0].kind = BackupKind::BeforeRestore;
+    assert_eq!(backup_status(&repository, &repository.backups[0]), "before restore");
+}
+
+#[test]
 fn incomplete_and_empty_backups_are_not_ok() {
     for (is_incomplete, files, status, expected) in [
         (false, 1, "ok", None),
