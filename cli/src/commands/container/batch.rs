@@ -57,10 +57,15 @@ where
 async fn as_task(client: &Client, name: &str) -> Option<Error> {
     let (mut client, container) = locate::find(client, name).await.ok()?;
     let service = inspect(&mut client, &container).await.ok()?.task?.service;
-    let service = client::services::fetch(&mut client, &service).await.ok()?.spec.name;
+    let service = client::services::fetch(&mut client, &service).await.ok()?.spec;
+
+    let name = &service.name;
+    let stop = match service.mode {
+        model::ServiceMode::Replicated { .. } => format!("stop it with `orca service scale {name}=0`"),
+        _ => format!("remove it with `orca service rm {name}`"),
+    };
     Some(Error::Precondition(format!(
-        "it is a task of the service {service}. Restart the service with `orca service update --force {service}`, or \
-         stop it with `orca service scale {service}=0`"
+        "it is a task of the service {name}. Restart the service with `orca service update --force {name}`, or {stop}"
     )))
 }
 
