@@ -9,7 +9,8 @@
 //! - `containers`: the [`ServiceGraph`], the [`lifecycle`] of existing containers, their [`exits`], and [`one_off`]s
 //! - `loading`: a [`project`] from local or [`remote`] files or [`kubernetes`] manifests, on behalf of a [`Frontend`];
 //!   its [`provider`]s, the defaults of a [`stack`], and [`publish`]
-//! - `images`: which images to [`pull`] and [`build`], their [`digests`], and [`stack_build`] on a cluster
+//! - `images`: which images to [`pull`] and [`build`], their [`digests`], and [`stack_build`] on a cluster,
+//!   which replaces [`deployer_images`]
 //! - `resources`: [`networks`], volumes, [`routes`] and [`withheld`] secrets
 //! - `removal`: [`down`], [`teardown`], [`rm`], and the [`foreign`] containers that Docker Compose has created
 //! - `deployment`: [`up`] prepares a project, [`create`] submits it, and a [`Deployment`] follows it
@@ -42,7 +43,7 @@ pub use deployment::{create, name_conflict, up};
 pub use error::{Error, Result};
 pub use frontend::{Frontend, RemoteAccess};
 pub use hooks::Hooks;
-pub use images::{build, digests, promotion, pull, stack_build};
+pub use images::{build, deployer_images, digests, promotion, pull, stack_build};
 pub use loading::{kubernetes, project, provider, publish, remote, settings, source, stack};
 pub use removal::{down, foreign, rm, teardown};
 pub use report::plan::{DryRunStep, Plan};

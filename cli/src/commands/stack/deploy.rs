@@ -130,6 +130,7 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     let options = ImageOptions {
         build: args.build,
         no_cache: args.no_cache,
+        check_restarts: !args.no_cache,
         quiet: !args.wait.shows_progress(),
         resolve: args.resolve_image,
         promotion: promotion.as_ref(),

@@ -2,6 +2,7 @@
 
 use client::groups;
 use client::pinned_image::{is_same_container, may_inherit};
+use compose::deployer_images;
 use compose::project::LoadedProject;
 use compose::promotion::Promotion;
 use compose::stack_build::{self, BuiltImages, ImageNames, keep_built_image};
@@ -21,6 +22,8 @@ pub struct ImageOptions<'a> {
     pub build: bool,
     /// Whether builds run every step again, even for an unchanged source.
     pub no_cache: bool,
+    /// Whether to refuse [needless restarts](deployer_images). A plan shows them instead.
+    pub check_restarts: bool,
     /// Whether to hide the progress of builds.
     pub quiet: bool,
     /// Applies to the images that are not built.
@@ -103,6 +106,10 @@ async fn pin_parts(
     let building = Box::pin(build_stack(client, loaded, targets, options.no_cache, options.quiet));
     let (built, ()) = tokio::try_join!(building, resolver.pin(others))?;
     services.iter_mut().for_each(|spec| built.pin(spec));
+
+    if options.check_restarts {
+        deployer_images::check_restarts(client, services, &before).await?;
+    }
     Ok(built)
 }
 

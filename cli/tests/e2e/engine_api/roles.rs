@@ -320,6 +320,40 @@ fn admin_and_deployer_take_turns_to_build_a_stack() {
 }
 
 #[test]
+fn admins_build_stops_no_unchanged_database_unasked() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let db = "{build: ., command: sleep 9999, stop_grace_period: 0s, volumes: ['data:/data']}";
+    let file = node.file("built.yaml", &format!("services: {{db: {db}}}\nvolumes: {{data: {{}}}}"));
+    let version =
+        |number: u8| node.file("Dockerfile", &format!("FROM busybox\nRUN echo {number} $RANDOM $RANDOM >/v\n"));
+    let build = ["stack", "deploy", "--detach", "--build", "-c", file.to_str().unwrap(), "shop"];
+    let build_as_ci = || run(as_user(node.host_command(orca_binary()), &ci, &build)).unwrap();
+    let image = || node.ok(&words("service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_db"));
+
+    version(1);
+    build_as_ci();
+    let deployers = image();
+    assert_fails(node.orca_command(&build), "service shop_db would stop for a new image of the same source");
+    assert_eq!(image(), deployers);
+
+    node.ok(&[build.as_slice(), &["--no-cache"]].concat());
+    let admins = image();
+    assert_ne!(admins, deployers);
+
+    // Once it has the admin's image, both keep it.
+    build_as_ci();
+    node.ok(&build);
+    assert_eq!(image(), admins);
+
+    version(2);
+    build_as_ci();
+    version(3);
+    node.ok(&build);
+    assert_ne!(image(), admins);
+}
+
+#[test]
 fn user_with_stacks_reads_no_other_objects() {
     let node = start_manager();
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
