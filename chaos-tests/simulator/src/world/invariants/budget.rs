@@ -13,7 +13,7 @@ use super::{Invariant, Observation};
 use crate::event::Author;
 use crate::world::World;
 
-/// The time at which each task first had to leave its node.
+/// When the deadline of each task began: when it first had to leave its node, or first got a replacement.
 #[derive(Debug, Default)]
 pub struct Budget(BTreeMap<TaskId, Duration>);
 
@@ -27,7 +27,10 @@ impl Invariant for Budget {
         if author == Author::User {
             affected.extend(state.tasks.values());
         }
-        for task in affected.into_iter().filter(|task| must_leave(state, task)) {
+        let created = affected.iter().filter(|task| !before.tasks.contains_key(&task.id));
+        let replaced = created.flat_map(|new| state.tasks_in_slot(new.service, new.slot_key()));
+        let replaced = replaced.filter(|old| before.tasks.contains_key(&old.id));
+        for task in affected.iter().map(|task| &***task).filter(|task| must_leave(state, task)).chain(replaced) {
             self.0.entry(task.id).or_insert(world.now());
         }
 
