@@ -20,6 +20,11 @@ const APPARMOR_PROFILE: &str = "profile orca-test flags=(attach_disconnected,med
 }
 ";
 
+/// With fixed addresses, QEMU translates a program once instead of at every start.
+const SMALL_ARGUMENTS: &str = "norandmaps mitigations=off init_on_alloc=0 cryptomgr.notests";
+/// Westmere has no AVX, which is slow to emulate.
+const SMALL_MACHINE: [&str; 4] = ["-smp", "1", "-cpu", "Westmere"];
+
 /// The output of a guest script, by section name.
 pub struct GuestOutput(BTreeMap<String, String>);
 
@@ -77,17 +82,14 @@ pub fn guest_files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
     dir
 }
 
-/// Runs `init.sh` from `dir` in User-Mode Linux. The guest's `vec0` interface is connected to the cluster's switch.
-pub fn run_in_uml(dir: &Path, cluster: &Cluster) -> GuestOutput {
+/// Runs `init.sh` from `dir` in User-Mode Linux. Debian's build lacks nftables, so containers need the host's network,
+/// and a swarm node gets no tasks once it has reported that.
+pub fn run_in_uml(dir: &Path) -> GuestOutput {
     std::fs::write(dir.join("disk"), b"DISK".repeat(1 << 18)).unwrap();
-    for args in ["tuntap add uml mode tap vnet_hdr", "link set uml master switch up"] {
-        assert!(cluster.outside_command("ip").args(args.split(' ')).status().unwrap().success(), "{args}");
-    }
 
-    let output = cluster
-        .outside_command("timeout")
+    let output = Command::new("timeout")
         .args(["-k", "5", "540", "linux.uml", "mem=1G", "root=/dev/root", "rootfstype=hostfs", "ro", "quiet"])
-        .args(["con=null", "con0=null,fd:1", "security=apparmor", "apparmor=1", "vec0:transport=tap,gro=1,ifname=uml"])
+        .args(["con=null", "con0=null,fd:1", "security=apparmor", "apparmor=1"])
         .arg(format!("ubd0={}", dir.join("disk").display()))
         .arg(format!("uml_dir={}", dir.display()))
         .arg(format!("init={}", dir.join("init.sh").display()))
@@ -100,24 +102,32 @@ pub fn run_in_uml(dir: &Path, cluster: &Cluster) -> GuestOutput {
 
 /// Runs `init.sh` from `dir` in a virtual machine with Debian 12's kernel and the given kernel arguments.
 pub fn run_in_vm(dir: &Path, arguments: &str) -> GuestOutput {
-    boot(dir, "bookworm", arguments, &[])
+    boot(Command::new("timeout"), dir, "bookworm", arguments, &[])
 }
 
 /// Runs `init.sh` from `dir` on the kernel of a Debian suite, in the virtual machine that is cheapest to emulate.
 pub fn run_in_small_vm(dir: &Path, suite: &str) -> GuestOutput {
-    // With fixed addresses, QEMU translates a program once instead of at every start. Westmere has no AVX.
-    let arguments = "norandmaps mitigations=off init_on_alloc=0 cryptomgr.notests";
-    boot(dir, suite, arguments, &["-smp", "1", "-cpu", "Westmere"])
+    boot(Command::new("timeout"), dir, suite, SMALL_ARGUMENTS, &SMALL_MACHINE)
 }
 
-fn boot(dir: &Path, suite: &str, arguments: &str, qemu_options: &[&str]) -> GuestOutput {
+/// Like [`run_in_small_vm`] on Debian 12. The guest's `eth0` is connected to the cluster's switch.
+pub fn run_in_vm_beside(dir: &Path, cluster: &Cluster) -> GuestOutput {
+    for args in ["tuntap add guest mode tap", "link set guest master switch up"] {
+        assert!(cluster.outside_command("ip").args(args.split(' ')).status().unwrap().success(), "{args}");
+    }
+
+    let network = ["-nic", "tap,ifname=guest,script=no,downscript=no,model=virtio-net-pci"];
+    boot(cluster.outside_command("timeout"), dir, "bookworm", SMALL_ARGUMENTS, &[&SMALL_MACHINE[..], &network].concat())
+}
+
+fn boot(mut timeout: Command, dir: &Path, suite: &str, arguments: &str, qemu_options: &[&str]) -> GuestOutput {
     let kernel = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("kernel-{suite}"));
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts");
     let fetch = Command::new(scripts.join("kernel")).arg(&kernel).arg(suite).status();
     assert!(fetch.unwrap().success(), "failed to fetch Debian's kernel");
     std::os::unix::fs::symlink(&kernel, dir.join("kernel")).unwrap();
 
-    let output = Command::new("timeout")
+    let output = timeout
         .args(["-k", "5", "900"])
         .args([scripts.join("vm"), kernel, dir.join("init.sh")])
         .arg(arguments)

@@ -47,7 +47,7 @@ fn systemd_boots_and_stays_within_its_cgroups() {
 fn systemd_and_orca_run_in_containers_on_cgroup_v2() {
     let dir = kernel::guest_files("systemd", &SCRIPTS);
     std::fs::copy(cached_rootfs("systemd"), dir.path().join("systemd.tar")).unwrap();
-    let guest = kernel::run_in_uml(dir.path(), &crate::cluster::start(1));
+    let guest = kernel::run_in_uml(dir.path());
     assert_eq!(guest.lines("nested"), [NESTED_LIMIT], "{guest}");
     check_systemd(&guest);
 }

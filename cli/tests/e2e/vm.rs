@@ -95,3 +95,50 @@ fn kernel_and_userspace_wireguard_interoperate() {
 fn ports_answer_and_containers_start_on_the_oldest_supported_kernel() {
     stock_host::check_on("bullseye", "5.10.");
 }
+
+#[test]
+fn containers_and_releases_survive_clock_changes() {
+    let dir = kernel::guest_files("clock", &[START, ("init.sh", include_str!("vm/clock.sh"))]);
+    // Start a manager whose clock stays correct. It is the peer of the guest, whose clock the test changes.
+    let cluster = crate::cluster::start(1);
+    let first = cluster.host(1);
+    first.ok(&["swarm", "init", "--advertise-addr", "10.77.0.1", "--cert-expiry", "36h"]);
+    std::fs::write(dir.path().join("token"), first.ok(&["swarm", "join-token", "-q", "manager"])).unwrap();
+    crate::cluster::with_busybox(&cluster);
+    first.ok(&["node", "update", "--label-add", "before=yes", "host1"]);
+    let create = "service create -q --name steady --mode global --network none --no-resolve-image --update-monitor 0s \
+                  --stop-grace-period 0s busybox sleep 7777";
+    first.ok(&create.split_whitespace().collect::<Vec<_>>());
+    let process = || first.run(&["pgrep", "-xf", "sleep 7777"]);
+    let steady = process();
+
+    let guest = kernel::run_in_vm_beside(dir.path(), &cluster);
+    check_clock_change(&guest);
+    assert_eq!(process(), steady, "a leader whose clock is ahead has restarted a container: {guest}");
+}
+
+/// Checks the results of setting the clock one day ahead and then back. The changes must not affect running containers,
+/// operations in progress or later operations.
+fn check_clock_change(guest: &kernel::GuestOutput) {
+    let assert_lines = |name: &str, lines: &[&str]| assert_eq!(guest.lines(name), lines, "{name}: {guest}");
+    // With the clock ahead: a job succeeds, and a release that fails during monitoring is rolled back.
+    assert_lines("clock-ahead", &["code 0", "code 123"]);
+
+    // With the clock set back: a job fails, and a release succeeds.
+    assert_lines("clock-back", &["code 7", "code 0"]);
+    // One container has started once, and the other as often as its restart policy allows.
+    let same = guest.lines("clock-same");
+    assert_eq!((&same[..4], same.last()), (&["begun"; 4][..], Some(&"tick")), "{guest}");
+    assert!(same.len() == 6, "{guest}");
+    assert!(same[4].starts_with("Up "), "{guest}");
+    assert!(same[4].ends_with("(healthy)"), "{guest}");
+
+    let apart = guest.lines("clock-apart").join(", ");
+    let (apart, renewals) = apart.rsplit_once(", ").unwrap();
+    assert_eq!(apart, "This node joined a swarm as a manager., code 0, Ready/, Ready/Leader", "{guest}");
+    assert!(renewals.parse::<u32>().unwrap() < 6, "certificates are renewed too often: {guest}");
+
+    // The writes accepted by both leaders are present, and each node still runs its original task.
+    let labels = r#"{"before":"yes","follows":"yes","leads":"yes"}"#;
+    assert_lines("clock-kept", &[labels, "Running", "Running", "same-process"]);
+}

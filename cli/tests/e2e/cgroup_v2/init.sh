@@ -107,7 +107,6 @@ orca exec "$id" no-such-program
 echo "code $?"
 orca rm -f "$id" >/dev/null
 find /sys/fs/cgroup/orca-* -mindepth 1 -type d; echo nothing-more
-. "$own/clock.sh"
 section daemon-log
 grep -E 'ERROR|WARN' "$vm/log"
 section done

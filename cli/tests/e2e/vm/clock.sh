@@ -1,8 +1,17 @@
+#!/bin/sh
 # Steps the clock a day forward and back while a singleton runs, restarts are counted and an update is monitored. The
 # script and the containers communicate through files, because commands are slow in this VM.
+# shellcheck source=/dev/null disable=SC2154
+. "$(dirname "$0")/start.sh"
+mount -t cgroup2 cgroup2 /sys/fs/cgroup
+modprobe virtio_net
+daemon
+orca import "$own/busybox.tar" busybox >/dev/null
+
+section clock-setup
 ip addr add 10.9.0.1/24 dev lo
 s=$vm/shared; mkdir "$s"; echo planted >"$vm/key"
-lines() { until [ "$(cat "$s/$1" 2>/dev/null | wc -l)" = "$2" ]; do sleep 0.1; done; }
+lines() { until [ "$(grep -sc . "$s/$1")" = "$2" ]; do sleep 0.1; done; }
 day() { date -s "$1 day" >/dev/null; }
 job() { orca service create -q --mode replicated-job --restart-condition none --network none busybox sh -c "$1" >/dev/null; echo "code $?"; }
 cat >"$vm/stack.yml" <<S
@@ -21,13 +30,13 @@ services:
   web:
     <<: *common
     command: sleep 600
-    deploy: {update_config: {monitor: 1m, failure_action: rollback}, rollback_config: {monitor: 100ms}}
+    deploy: {update_config: {monitor: 100ms, failure_action: rollback}, rollback_config: {monitor: 100ms}}
 secrets: {key: {file: ./key}}
 S
 orca swarm init --advertise-addr 10.9.0.1 >/dev/null
 orca stack deploy -c "$vm/stack.yml" s >"$vm/deployed" || cat "$vm/deployed"
 touch "$s/crash"; lines crashes 2
-orca service update -q --args 'sh -c "echo begun >/s/new; until [ -e /s/fail ]; do sleep 0.1; done; exit 3"' s_web >/dev/null & update=$!
+orca service update -q --update-monitor 10m --args 'sh -c "echo begun >/s/new; until [ -e /s/fail ]; do sleep 0.1; done; exit 3"' s_web >/dev/null & update=$!
 lines new 1
 
 section clock-ahead
@@ -47,7 +56,7 @@ orca logs --since 2s "$(orca ps -q --filter name=s_only)" | sort -u
 section clock-apart
 # Joins as a manager whose clock is a day ahead, then becomes the only manager and issues both nodes' certificates.
 orca swarm leave --force >/dev/null
-ip addr add 10.77.0.9/24 dev vec0; ip link set vec0 up
+ip addr add 10.77.0.9/24 dev eth0; ip link set eth0 up
 day 1
 orca swarm join --advertise-addr 10.77.0.9 --token "$(cat "$own/token")" 10.77.0.1
 # Each node runs one task of `steady`. The script makes one write under each leader.
@@ -66,3 +75,4 @@ section clock-kept
 orca node inspect -f '{{json .Spec.Labels}}' host1
 tasks
 [ "$(pgrep -xf 'sleep 7777')" = "${steady:-none}" ] && echo same-process
+finish
