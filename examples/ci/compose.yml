@@ -2,13 +2,13 @@
 # count.
 services:
   check:
-    image: app:${VERSION}
+    image: ${STACK}_app:${VERSION}
     command: ["grep", "-q", "version ${VERSION}", "/www/index.html"]
     deploy:
       mode: replicated-job
       restart_policy: {condition: none}
   web:
-    image: app:${VERSION}
+    image: ${STACK}_app:${VERSION}
     ports: ["${PORT:-8080}:80"]
     x-orca-replicas: keep
     depends_on:
