@@ -166,6 +166,13 @@ impl ObjectReader<'_> {
             return None;
         }
 
+        // CI systems pass a secret that they lack as an empty variable.
+        if may_be_withheld && !is_withheld(node) && data.is_empty() {
+            let reason = "the value is empty, and would replace the stored one: remove its source to keep that";
+            diagnostics.push(Error::invalid(node.key_span, path, reason));
+            return None;
+        }
+
         let max_size = if is_decrypted { SecretSpec::MAX_SIZE } else { self.max_size };
         if data.len() > max_size {
             diagnostics.push(Error::invalid(node.key_span, path, format!("larger than {max_size} bytes")));

@@ -29,3 +29,9 @@ fn source_overrides_withheld() {
     assert_eq!(project(text).unwrap().withheld_secrets().count(), 0);
     assert_eq!(stack_of(text, &as_stack()).unwrap().secrets[0].data.reveal(), b"hunter2");
 }
+
+#[test]
+fn empty_value_never_replaces_a_withheld_one() {
+    let errors = stack_errors(file("x-orca-withheld: true, x-orca-base64: ''")).concat();
+    assert!(errors.contains("would replace the stored one"), "{errors}");
+}
