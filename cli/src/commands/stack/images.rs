@@ -145,7 +145,7 @@ impl Resolver<'_> {
             let advice = format!("{at}{path}: add --build to build the image {}", names.own);
 
             let is_deployer = !client::is_admin(self.client).await;
-            let is_deployers_tag = names.of_deployer().as_ref() == Some(&latest);
+            let is_deployers_tag = names.deployer.as_ref() == Some(&latest);
             if is_deployers_tag && !is_deployer {
                 return Err(Error::Precondition(format!("{advice}: a deployer made the latest build")));
             }

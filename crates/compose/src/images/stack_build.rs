@@ -38,6 +38,8 @@ pub struct ImageNames {
     pub own: String,
     /// `STACK-SERVICE`, for a service without `image`. Compose builds that name, and earlier releases of Orca did.
     pub compose: Option<String>,
+    /// The tag that a deployer moves if it may not move `latest`. Only a name of the stack without another tag has one.
+    pub deployer: Option<String>,
 }
 
 impl ImageNames {
@@ -48,18 +50,17 @@ impl ImageNames {
             builders.any(|other| is_same_image(&project.image_name(other), name))
         };
         let compose = project.compose_image_name(service).filter(|name| !is_built_elsewhere(name));
-        Self { own: project.image_name(service), compose }
+        let own = project.image_name(service);
+
+        let repository = own.strip_suffix(":latest").unwrap_or(&own);
+        let is_default = repository.starts_with(&format!("{}_", project.name)) && !repository.contains([':', '/']);
+        let deployer = is_default.then(|| format!("{repository}:{DEPLOYER_TAG}"));
+        Self { own, compose, deployer }
     }
 
     /// Returns whether `image` is one of the names.
     pub fn contains(&self, image: &str) -> bool {
         self.all().any(|name| is_same_image(name, image))
-    }
-
-    /// Returns the tag that a deployer moves if it may not move the default one. A name from the file has none.
-    pub fn of_deployer(&self) -> Option<String> {
-        let own = self.own.parse::<Reference>().ok().filter(|_| self.compose.is_some())?;
-        Some(format!("{}:{DEPLOYER_TAG}", own.familiar_name()))
     }
 
     fn all(&self) -> impl Iterator<Item = &String> {
@@ -73,9 +74,8 @@ impl ImageNames {
     /// Returns the name that was tagged last on the connected manager. If it has neither, `deployed` decides, because
     /// services without digests use the tags of their nodes.
     pub async fn latest(&self, session: &Session, deployed: &[ServiceSpec]) -> Result<String> {
-        let Some((compose, of_deployer)) = self.compose.as_ref().zip(self.of_deployer()) else {
-            return Ok(self.own.clone());
-        };
+        let Some(of_deployer) = self.deployer.clone() else { return Ok(self.own.clone()) };
+        let compose = self.compose.as_ref().unwrap_or(&self.own);
 
         let (own, of_compose, deployers) = tokio::try_join!(
             find_image(session.connection(), &self.own),
@@ -170,7 +170,9 @@ pub async fn plan(
     let mut as_base = BTreeMap::<String, BTreeSet<Platform>>::new();
     for target in targets.iter_mut().rev() {
         let service = loaded.project.any_service(&target.service);
-        target.names.compose = service.and_then(|service| ImageNames::of(&loaded.project, service).compose);
+        if let Some(names) = service.map(|service| ImageNames::of(&loaded.project, service)) {
+            target.names = ImageNames { own: target.names.own.clone(), ..names };
+        }
 
         let users = Vec::from_iter(services.iter().filter(|spec| target.is_used_by(spec)));
         let needed = node_platforms(&nodes, &users, as_base.remove(&target.service).unwrap_or_default());
@@ -218,7 +220,7 @@ fn distinct_images(builds: Vec<(String, BuildConfig)>) -> Result<Vec<Target>> {
                 )));
             }
             None => {
-                let names = ImageNames { own: config.image.clone(), compose: None };
+                let names = ImageNames { own: config.image.clone(), compose: None, deployer: None };
                 let tag = config.image.clone();
                 targets.push(Target {
                     service,
@@ -324,7 +326,7 @@ impl BuiltImages {
         };
 
         let mut stored = store(name).await;
-        if let Some(tag) = target.names.of_deployer()
+        if let Some(tag) = target.names.deployer.clone()
             && stored.as_ref().is_err_and(|status| status.code() == tonic::Code::PermissionDenied)
         {
             stored = store(&tag).await;
@@ -478,14 +480,19 @@ mod tests {
         for (name, image, expected) in [("web", "app", &*pinned), ("worker", "app", &pinned), ("web", "app:2", "app:2")]
         {
             let mut spec = spec(name, image);
-            keep_built_image(&mut spec, &ImageNames { own: image.into(), compose: None }, &deployed, false);
+            keep_built_image(
+                &mut spec,
+                &ImageNames { own: image.into(), compose: None, deployer: None },
+                &deployed,
+                false,
+            );
             assert_eq!(spec.container.image, expected, "{name} {image}");
         }
     }
 
     #[test]
     fn image_that_runs_under_the_compose_name_is_kept() {
-        let names = ImageNames { own: "shop_web".into(), compose: Some("shop-web".into()) };
+        let names = ImageNames { own: "shop_web".into(), compose: Some("shop-web".into()), deployer: None };
         for running in ["shop-web:latest", "hotfix:1"] {
             let mut deployed = ServiceSpec::default();
             deployed.container.image = format!("{running}@{}", oci::Digest::sha256(b""));
