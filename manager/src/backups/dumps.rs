@@ -89,7 +89,7 @@ async fn try_load(session: &Session, load: &Load) -> Result<Option<String>, Stat
         id: source.id.map(|id| id.to_string()),
         policy: Some(source.policy.clone().into()),
         hook_owner: source.hook_owner.clone(),
-        confined_stack: source.confined_stack.clone(),
+        confined_stack: source.commands_confined_to.clone(),
         ..operations::ordered(session, &guard, &source.volume, chosen)
     };
 

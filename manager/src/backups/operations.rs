@@ -222,7 +222,7 @@ fn backup_order(
             id: source.id.map(|id| id.to_string()),
             policy: Some(source.policy.clone().into()),
             hook_owner: source.hook_owner.clone(),
-            confined_stack: source.confined_stack.clone(),
+            confined_stack: source.commands_confined_to.clone(),
             ..base
         });
     }

@@ -7,7 +7,7 @@ use model::{
     RepositoryId, Service, SlotVolume, Task, TaskState, VolumeId, VolumeUser,
 };
 
-use crate::state::State;
+use crate::state::{State, backup_authorship};
 
 /// One copy of a volume, and how it is backed up to one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub struct Source {
     pub stack: Option<String>,
     /// The stack of the deployer that wrote the policy.
     pub confined_stack: Option<String>,
+    /// Like `confined_stack`, unless the policy still has the commands that an admin wrote.
+    pub commands_confined_to: Option<String>,
     /// The stack or project that declared the policy, in whose containers its hooks run.
     pub hook_owner: Option<String>,
     pub policy: BackupPolicy,
@@ -41,6 +43,7 @@ impl Source {
             members: BTreeSet::new(),
             stack: None,
             confined_stack: None,
+            commands_confined_to: None,
             hook_owner: None,
             policy,
         }
@@ -68,7 +71,10 @@ impl Source {
     fn for_slot(self, service: &Service, slot: u32) -> Self {
         let members = [VolumeUser { service: service.spec.name.clone(), slot }].into();
         let hook_owner = service.spec.container.project_or_stack().map(str::to_owned);
-        Self { members, hook_owner, confined_stack: service.confined_to().map(str::to_owned), ..self }
+        let confined_stack = service.confined_to().map(str::to_owned);
+        let commands_confined_to =
+            confined_stack.clone().filter(|_| !backup_authorship::is_admins(&service.spec, &self.policy));
+        Self { members, hook_owner, confined_stack, commands_confined_to, ..self }
     }
 
     /// Returns the owner of a new repository for this copy.

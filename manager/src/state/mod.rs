@@ -7,6 +7,7 @@
 
 mod anonymous_volumes;
 pub(crate) mod audit;
+pub(crate) mod backup_authorship;
 pub mod backups;
 pub mod certificates;
 pub mod codec;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::Network;
 use model::access::Role;
-use model::confinement::CONFINED_LABEL;
+use model::confinement::{ADMIN_COMMANDS_LABEL, CONFINED_LABEL};
 use oci::Reference;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -78,9 +78,10 @@ pub fn restore(stored: &model::ServiceSpec, networks: &[Network], reader: Role) 
         spec.task_template.container_spec.image = image;
     }
 
-    // The managers add this label to whatever a deployer writes. An admin must write it back to keep it.
+    // The managers add these labels to what a deployer writes. An admin must write them back to keep them.
     if reader == Role::Deployer {
         spec.labels.remove(CONFINED_LABEL);
+        spec.labels.remove(ADMIN_COMMANDS_LABEL);
     }
     Some(normalize::document(&spec, &edited))
 }

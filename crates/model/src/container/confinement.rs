@@ -8,6 +8,9 @@ use crate::IpSubnet;
 /// The value is the stack's name. A node lets such a container mount only plain volumes of that stack.
 pub const CONFINED_LABEL: &str = "io.orca.confined";
 
+/// The label in which managers list the digests of a confined service's backup commands that an admin wrote.
+pub const ADMIN_COMMANDS_LABEL: &str = "io.orca.admin-commands";
+
 /// The default and the highest limit on the processes and threads of a confined container.
 pub const PIDS_MAX: i64 = 4096;
 

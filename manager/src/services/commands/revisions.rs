@@ -10,7 +10,7 @@ use model::{
 
 use super::scale_down::slots_after;
 use super::{autoscale, canary, task_writes};
-use crate::state::{ApplyError, Draft, Recreate, State};
+use crate::state::{ApplyError, Draft, Recreate, State, backup_authorship};
 
 /// Returns the service with a new spec. `recreate` says whether its containers differ (`Changed`), must be replaced
 /// for another reason (`Force`), or stay (`Never`).
@@ -33,6 +33,7 @@ pub(crate) fn with_new_spec(
     let replaces_tasks = recreate != Recreate::Never
         || displaces_tasks(&draft.state, &before, &spec)
         || awaits_dropped_port(&draft.state, &before, &spec)
+        || awaits_confinement(&draft.state, &before, &spec)
         || may_lose_volume(&before.spec, &spec) && !draft.state.is_one_off(&before);
     let is_reconsidered = replaces_tasks || before.spec.placement != spec.placement;
 
@@ -361,6 +362,14 @@ fn amend_target(before: &Service, after: &mut Service) {
         None if !before.spec.has_same_settings(&after.spec) => after.previous = Some(Box::new(before.spec.clone())),
         Some(_) | None => {}
     }
+}
+
+/// Returns whether `spec` brings a deployer's backup commands, which could not run in the tasks that an admin started.
+fn awaits_confinement(state: &State, before: &Service, spec: &ServiceSpec) -> bool {
+    let is_admins = |task: &Task| task.is_live() && !task.spec.container.labels.contains_key(CONFINED_LABEL);
+    backup_authorship::has_deployer_commands(spec)
+        && !state.is_one_off(before)
+        && state.tasks_of(before.id).any(is_admins)
 }
 
 /// Returns whether nodes begin to check a volume that the stack has not created, so that new tasks may be refused.

@@ -23,7 +23,7 @@ use model::confinement::CONFINED_LABEL;
 use model::{STACK_LABEL, ServiceId, ServiceSpec, TaskId};
 
 use self::ownership::{Object, check_name};
-use crate::state::{ApplyError, Command, Event, State, changed_stack};
+use crate::state::{ApplyError, Command, Event, State, backup_authorship, changed_stack};
 
 pub use self::container::check as check_container;
 pub use self::images::tenant;
@@ -62,7 +62,10 @@ pub enum Refusal {
     NotInherited { object: String },
     #[error("volume {name} belongs to stack {owner}; choose another name")]
     ForeignVolume { name: String, owner: String },
-    #[error("{object} would get new secrets or configs in a spec that an admin wrote; deploy it from a stack file")]
+    #[error(
+        "{object} would get new secrets, configs or backup commands in a spec that an admin wrote; deploy it from a \
+         stack file"
+    )]
     Unconfined { object: String },
     /// The request would also fail for an admin.
     #[error(transparent)]
@@ -198,6 +201,7 @@ fn confine(state: &State, scope: &Scope, spec: &mut ServiceSpec) -> Result<(), R
     images::check(state, scope, spec, &stack).map_err(|setting| spec.forbids(setting))?;
     // The state machine parses these secrets, and its errors describe their content.
     service::check_route_secrets(state, spec, &stack)?;
+    backup_authorship::keep_admin_commands(spec, state.service_named(&spec.name).map(|service| &service.spec));
     spec.labels.insert(CONFINED_LABEL.into(), stack);
     if let Some(client) = spec.container.labels.get_mut(model::one_off::CLIENT_LABEL) {
         *client = model::one_off::DEPLOYER_CLIENT.into();

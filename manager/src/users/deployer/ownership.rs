@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
+use model::confinement::{ADMIN_COMMANDS_LABEL, CONFINED_LABEL, SHARED_WITH_LABEL};
 use model::{
     CACHE_VOLUME_LABEL, ConfigSpec, NetworkSpec, STACK_LABEL, SecretSpec, ServiceSpec, compose_label, preview,
 };
@@ -142,6 +142,8 @@ pub fn check_labels(labels: &BTreeMap<String, String>, stack: &str) -> Verdict {
     let is_forged = |(key, value): &(&String, &String)| match key.as_str() {
         STACK_LABEL | compose_label::PROJECT | CONFINED_LABEL => value.as_str() != stack,
         CACHE_VOLUME_LABEL | SHARED_WITH_LABEL | model::SINGLE_COPY_LABEL => false,
+        // The managers replace this one in every service that a deployer writes.
+        ADMIN_COMMANDS_LABEL => false,
         // This only lets writers overlap, and a deployer can mount no volume of another stack.
         model::SHARED_VOLUME_LABEL => false,
         // The state machine keeps a one-off task in the stack of its origin.

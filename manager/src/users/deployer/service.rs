@@ -6,7 +6,7 @@ use model::{MountSource, STACK_LABEL, ServiceKind, ServiceSpec, VolumeSpec};
 use super::container::check_group;
 use super::ownership::{Object, check_labels, check_name};
 use super::{Forbidden, Refusal, Verdict, forbid, limits, network, template};
-use crate::state::{BRIDGE, State};
+use crate::state::{BRIDGE, State, backup_authorship};
 
 /// Checks the settings of a service of `stack` that do not depend on other objects.
 pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
@@ -101,11 +101,20 @@ pub fn check_route_secrets(state: &State, spec: &ServiceSpec, stack: &str) -> Re
 }
 
 /// Neither the nodes' checks nor node grants apply to a spec that an admin wrote. A deployer may restore such a spec,
-/// but may not put its own scripts into it by replacing a secret or config.
+/// but may not put its own scripts into it by replacing a secret or config, or through the backup commands that a
+/// rollback keeps.
 fn check_unconfined(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     let is_confined = |spec: &ServiceSpec| spec.labels.contains_key(CONFINED_LABEL);
-    let mut by_admins = state.service_specs().chain(state.release_specs()).filter(|known| !is_confined(known));
-    if is_confined(spec) || by_admins.any(|it| it.has_same_containers(spec)) {
+    if is_confined(spec) {
+        return Ok(());
+    }
+
+    let known = || state.service_specs().chain(state.release_specs());
+    let of_service = known().filter(|it| it.name == spec.name);
+    if known().any(|it| !is_confined(it) && it.has_same_containers(spec))
+        && backup_authorship::commands(spec)
+            .is_subset(&of_service.flat_map(backup_authorship::admin_commands).collect())
+    {
         return Ok(());
     }
     Err(Refusal::Unconfined { object: spec.describe() })

@@ -7,7 +7,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
+use crate::confinement::{ADMIN_COMMANDS_LABEL, CONFINED_LABEL, SHARED_WITH_LABEL};
 use crate::{
     BackupPolicy, CACHE_VOLUME_LABEL, CanaryConfig, ImageUpdates, POLICIES_MAX, ProbeKind, ProbeSpec, ProbeTest,
     Probes, RouteSpec, SHARED_VOLUME_LABEL, Schedule, ServiceSpec, StandbyPolicy, VolumeSettings,
@@ -44,8 +44,14 @@ pub const SERVICES_ONLY: &str = "it applies only as a label of a swarm service (
     `deploy.labels` in a stack); under `orca up`, use x-orca-routes, x-orca-probes, x-orca-schedule or x-orca-backup";
 
 /// Orca's other labels that a service may have.
-const OTHER_LABELS: [&str; 5] =
-    [CONFINED_LABEL, crate::PUBLIC_PORTS_LABEL, SHARED_WITH_LABEL, CACHE_VOLUME_LABEL, SHARED_VOLUME_LABEL];
+const OTHER_LABELS: [&str; 6] = [
+    CONFINED_LABEL,
+    ADMIN_COMMANDS_LABEL,
+    crate::PUBLIC_PORTS_LABEL,
+    SHARED_WITH_LABEL,
+    CACHE_VOLUME_LABEL,
+    SHARED_VOLUME_LABEL,
+];
 
 type Labels = BTreeMap<String, String>;
 
