@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::confinement::{ADMIN_COMMANDS_LABEL, CONFINED_LABEL};
 use model::preview::{Preview, main_host};
 use model::{Release, ReleaseStatus, Service, ServiceSpec, StackSummary, Task, TaskState};
 
@@ -56,13 +57,15 @@ impl State {
     }
 
     /// Returns the release that `stack rollback` restores by default: the last that succeeded before the newest. One
-    /// that a person has rolled back does not count, nor does one that equals a newest release that has succeeded.
+    /// that a person has rolled back does not count, nor does one that equals a newest release that has succeeded,
+    /// whichever role deployed them.
     pub fn rollback_target(&self, stack: &str) -> Option<&Release> {
         let newest = self.newest_release(stack)?;
         let pairs = self.releases_of(stack).rev().skip(1).zip(self.releases_of(stack).rev());
 
         let mut good = pairs.filter(|(it, next)| it.has_succeeded() && next.rollback_of == 0).map(|(it, _)| it);
-        good.find(|it| !newest.has_succeeded() || !it.is_equivalent_to(newest))
+        let current = unconfined(newest);
+        good.find(|it| !newest.has_succeeded() || !unconfined(it).is_equivalent_to(&current))
     }
 
     /// Returns the running release that the service belongs to.
@@ -93,6 +96,16 @@ impl State {
             && tasks.len() >= least
             && tasks.iter().all(|task| task.status.state == TaskState::Complete)
     }
+}
+
+/// Returns `release` without the labels that managers add for a deployer.
+fn unconfined(release: &Release) -> Release {
+    let mut release = release.clone();
+    for spec in &mut release.services {
+        spec.labels.remove(CONFINED_LABEL);
+        spec.labels.remove(ADMIN_COMMANDS_LABEL);
+    }
+    release
 }
 
 /// Returns whether both specs have the same containers, placement, routes and ports. A restart makes no difference.

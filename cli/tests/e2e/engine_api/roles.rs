@@ -271,10 +271,10 @@ fn build_that_may_not_move_its_tag_makes_no_release() {
     let node = start_manager();
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
     let file =
-        node.file("built.yaml", "services: {api: &a {build: ., image: shop_api, command: sleep 9999, stop_grace_period: 0s}, web: {<<: *a, image: shop_web}}");
+        node.file("built.yaml", "services: {api: &a {build: ., image: 'shop_api:1', command: sleep 9999, stop_grace_period: 0s}, web: {<<: *a, image: 'shop_web:1'}}");
     node.file("Dockerfile", "FROM busybox\nCOPY built.yaml /\n");
-    node.ok(&words("tag busybox shop_api"));
-    node.ok(&words("tag busybox shop_web"));
+    node.ok(&words("tag busybox shop_api:1"));
+    node.ok(&words("tag busybox shop_web:1"));
 
     let args = ["stack", "deploy", "--build", "--detach", "-c", file.to_str().unwrap(), "shop"];
     let deploy = || as_user(node.host_command(orca_binary()), &ci, &args);
@@ -282,15 +282,27 @@ fn build_that_may_not_move_its_tag_makes_no_release() {
     assert_eq!(error.matches("an admin wrote the tag").count(), 2, "{error}");
     assert_eq!(node.ok(&words("service ls -q")), "");
 
-    node.ok(&words("rmi shop_api shop_web"));
+    node.ok(&words("rmi shop_api:1 shop_web:1"));
     run(deploy()).unwrap();
 }
 
 #[test]
 fn admin_and_deployer_take_turns_to_build_a_stack() {
+    take_turns_to_build("");
+}
+
+#[test]
+fn admin_and_deployer_take_turns_to_build_a_named_image() {
+    take_turns_to_build("image: shop_web, ");
+}
+
+fn take_turns_to_build(name: &str) {
     let node = start_manager();
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
-    let file = node.file("built.yaml", "services: {web: {build: ., command: sleep 9999, stop_grace_period: 0s}}");
+    let file = node.file(
+        "built.yaml",
+        &format!("services: {{web: {{{name}build: ., command: sleep 9999, stop_grace_period: 0s}}}}"),
+    );
     let version = |number: u8| node.file("Dockerfile", &format!("FROM busybox\nENV VERSION={number}\n"));
     let deploy = ["stack", "deploy", "--detach", "-c", file.to_str().unwrap(), "shop"];
     let build = [deploy.as_slice(), &["--build"]].concat();
@@ -351,6 +363,73 @@ fn admins_build_stops_no_unchanged_database_unasked() {
     version(3);
     node.ok(&build);
     assert_ne!(image(), admins);
+}
+
+/// Returns the command that deploys a database whose dump prints `marker`.
+fn database(node: &Node, marker: &str) -> String {
+    let text = format!(
+        "services:
+  db:
+    image: busybox
+    command: sleep 9999
+    stop_grace_period: 0s
+    volumes: ['data:/data']
+    deploy: {{update_config: {{monitor: 100ms}}}}
+volumes:
+  data:
+    x-orca-backup: {{target: disk, schedule: '@yearly', dump: [echo, {marker}], restore: [cat]}}
+"
+    );
+    format!("stack deploy -q -c {} shop", node.file("db.yaml", &text).display())
+}
+
+#[test]
+fn dumps_continue_after_a_deployer_takes_over() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    crate::backups::create_target(&node);
+    node.ok(&words("stack grant shop --backup-target disk"));
+    let as_ci = |line: &str| as_user(node.host_command(orca_binary()), &ci, &words(line));
+    let container = || node.ok(&words("ps -q"));
+
+    node.ok(&words(&database(&node, "admin")));
+    let admins = container();
+    for _ in 0..2 {
+        run(as_ci(&database(&node, "admin"))).unwrap();
+        node.ok(&words("backup create shop_data"));
+        assert_eq!(container(), admins);
+    }
+
+    // The deployer's own command gets a confined container.
+    run(as_ci(&database(&node, "deployer"))).unwrap();
+    assert_ne!(container(), admins);
+    node.ok(&words("backup create shop_data"));
+
+    // A rollback would keep that command, and lift the confinement.
+    assert_fails(as_ci("stack rollback shop 1"), "backup commands");
+}
+
+#[test]
+fn rollback_skips_a_release_that_only_another_role_repeated() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let deploy = words("stack deploy -q -c web.yaml shop");
+    let version = |number: u8| {
+        let web =
+            format!("command: sleep 999{number}, stop_grace_period: 0s, deploy: {{update_config: {{monitor: 100ms}}}}");
+        node.file("web.yaml", &format!("services: {{web: {{image: busybox, {web}}}}}"));
+    };
+
+    for number in [1, 2] {
+        version(number);
+        node.ok(&deploy);
+    }
+    let mut repeat = as_user(node.host_command(orca_binary()), &ci, &deploy);
+    repeat.current_dir(node.files());
+    run(repeat).unwrap();
+
+    node.ok(&words("stack rollback shop"));
+    assert!(node.ok(&words("ps")).contains("sleep 9991"));
 }
 
 #[test]
