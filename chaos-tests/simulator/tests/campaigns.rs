@@ -49,7 +49,7 @@ fn canary_mutants_are_caught() {
     let run = |seed, mutant| simulator::canary::simulate(RunConfig { seed, nodes: None, mutant }).err();
     for (bug, reason) in [
         (Bug::ReplacesWithNewVersion, "was not promoted"),
-        (Bug::StopsStableTasks, "stopped for no reason"),
+        (Bug::StopsStableTasks, "exceeds the availability budget"),
         (Bug::PromotesWithoutTraffic, "without enough requests"),
         (Bug::IgnoresErrors, "despite its errors"),
         (Bug::SkipsSteps, "before its last step"),
