@@ -22,7 +22,7 @@ use crate::session::Session;
 /// The architectures that Orca runs on. A worker can report any other.
 const ARCHITECTURES: [&str; 2] = ["amd64", "arm64"];
 
-/// The tag of a deployer's build under a default name whose `latest` an admin wrote.
+/// The tag of a deployer's build under a name of its stack whose `latest` an admin wrote.
 const DEPLOYER_TAG: &str = "deployer";
 
 /// Returns whether two texts name the same image, such as `web` and `web:latest`.
@@ -53,8 +53,8 @@ impl ImageNames {
         let own = project.image_name(service);
 
         let repository = own.strip_suffix(":latest").unwrap_or(&own);
-        let is_default = repository.starts_with(&format!("{}_", project.name)) && !repository.contains([':', '/']);
-        let deployer = is_default.then(|| format!("{repository}:{DEPLOYER_TAG}"));
+        let is_of_stack = repository.starts_with(&format!("{}_", project.name)) && !repository.contains([':', '/']);
+        let deployer = is_of_stack.then(|| format!("{repository}:{DEPLOYER_TAG}"));
         Self { own, compose, deployer }
     }
 
